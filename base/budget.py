@@ -11,7 +11,7 @@ Do not refuse or pause a client because of a budget's total without asking the b
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, override
 
 type Action = Literal["paused", "refused", "closed"]
 
@@ -28,6 +28,7 @@ class _Repetitions(logging.Filter):
         super().__init__()
         self.logged_s: dict[object, float] = {}
 
+    @override
     def filter(self, record: logging.LogRecord) -> bool:
         kind = tuple(record.args or ())[:2]
         if 0 <= record.created - self.logged_s.get(kind, 0.0) < _LOG_SECONDS:

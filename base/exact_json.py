@@ -3,7 +3,7 @@
 import json
 from decimal import Decimal
 from functools import cache
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, override
 
 _quote: Final = json.JSONEncoder(ensure_ascii=False).encode
 
@@ -16,6 +16,7 @@ class JsonNumber(Decimal):
     def __init__(self, text: str) -> None:
         self.text = text
 
+    @override
     def __reduce__(self) -> tuple[type[JsonNumber], tuple[str]]:
         return JsonNumber, (self.text,)
 

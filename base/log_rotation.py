@@ -8,7 +8,7 @@ import logging
 import os
 import sys
 from contextlib import suppress
-from typing import Final, TextIO
+from typing import Final, TextIO, override
 
 from .operating_system import lock_file
 
@@ -35,6 +35,7 @@ class _RotatingHandler(logging.StreamHandler[TextIO]):
         super().__init__(sys.stderr)
         self._path = path
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         with suppress(OSError):  # the line goes into the full file, and the next one tries again
             if os.fstat(_STDERR_DESCRIPTOR).st_size >= LOG_BYTES_MAX:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, override
 
 import typer
 
@@ -98,10 +98,12 @@ class _TopLevelCommands(Commands):
         for command in COMMANDS:
             self.add_command(command)
 
+    @override
     def invoke(self, ctx: Any) -> Any:
         with escaped_output():  # also for a caller that runs the app without `main`
             return super().invoke(ctx)
 
+    @override
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         """Lists the commands under headings. typer's own headings need rich, which is slow to import."""
         width = max(map(len, self.commands))

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import partial
 from importlib import import_module
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, override
 
 import typer
 from typer.core import TyperCommand, TyperGroup
@@ -78,6 +78,7 @@ class Commands(TyperGroup):
             command = self.commands[name] = command.load()
         return command
 
+    @override
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Accepts `--create` for the command `create`, as Kafka's tools have it, and --profile before the command."""
         if ctx.parent is None and args[:1] == ["version"]:
@@ -94,6 +95,7 @@ class Commands(TyperGroup):
                     break
         return super().parse_args(ctx, args)
 
+    @override
     def invoke(self, ctx: Any) -> Any:
         """Runs the command."""
         try:
@@ -107,6 +109,7 @@ class Commands(TyperGroup):
             reword_invalid_value(error)
             raise
 
+    @override
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Finds the command, or names the one that was meant."""
         name = self._full_name(args)

@@ -7,7 +7,7 @@ import weakref
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Generator, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Self, Unpack, override
 
 from ..base.real_time import monotonic_s
 from ..proto.errors import ConsumerStoppedError, IllegalStateError
@@ -113,6 +113,7 @@ class AsyncConsumer[V = Any, K = Any](ConsumerBase):
                 core.callers.of(task).on_handed_back = partial(starter.adopt, core.group.offsets.results)
         return task
 
+    @override
     def _change(self, subscription: Subscription) -> None:
         self._subscription = subscription
         core = self._core

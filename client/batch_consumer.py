@@ -1,6 +1,7 @@
 """The consumer of `klamm.tables`, which reads batches without an object for each record. It is not public."""
 
 from collections.abc import Callable
+from typing import override
 
 from .consume.positions import BatchReader
 from .consumer import Consumer
@@ -31,6 +32,7 @@ class BatchConsumer(Consumer):
 
         return self._read(core, attempt, timeout_ms)
 
+    @override
     def position(self, partition: Partition, timeout_ms: float | None = None) -> int:
         """Returns the offset of the next record, without a call to the event loop if it is known."""
         known = self._of_core().of(partition).position

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import CancelledError, Future, wait
 from functools import partial
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Self, Unpack, override
 
 from ..base.real_time import monotonic_s
 from ..base.shielding import shielded
@@ -96,6 +96,7 @@ class Consumer[V = Any, K = Any](ConsumerBase):
                 self.close(autocommit=False, timeout_ms=0)
                 raise
 
+    @override
     def _change(self, subscription: Subscription) -> None:
         core = self._of_core()
         if not subscription.is_automatic:

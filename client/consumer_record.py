@@ -1,7 +1,7 @@
 """The record that consumers return. Pure."""
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final, Generic, TypeVar  # noqa: TID251
+from typing import Any, ClassVar, Final, Generic, TypeVar, override  # noqa: TID251
 
 # The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
 V_co = TypeVar("V_co", default=Any, covariant=True)
@@ -112,6 +112,7 @@ class ConsumerRecord(Generic[V_co, K_co]):
     def __getitem__(self, index: int | slice) -> Any:
         return self._values()[index]
 
+    @override
     def __eq__(self, other: object) -> bool:
         return bool(self._values() == _as_tuple(other))
 
@@ -127,9 +128,11 @@ class ConsumerRecord(Generic[V_co, K_co]):
     def __ge__(self, other: Any) -> bool:
         return bool(self._values() >= _as_tuple(other))
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         return ConsumerRecord, self._values()
 
+    @override
     def __repr__(self) -> str:
         return f"ConsumerRecord({', '.join(f'{name}={value!r}' for name, value in self._asdict().items())})"
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import Any, Final, Self, Unpack, cast
+from typing import Any, Final, Self, Unpack, cast, override
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
@@ -517,6 +517,7 @@ class AsyncProducer[V = Any, K = Any](AsyncTransactionMethods):
             raise IllegalStateError("the producer's event loop is closed; call `await producer.start()` on this one")
         return self._core
 
+    @override
     def _started_transactions(self) -> Transactions:
         self._started()
         assert self._transactions is not None

@@ -4,7 +4,7 @@ import logging
 import time
 from collections.abc import AsyncGenerator, Collection, Generator, Iterator
 from datetime import date, datetime
-from typing import Any, Final, Unpack
+from typing import Any, Final, Unpack, override
 
 from ..base.real_time import monotonic_s
 from ..proto.errors import KafkaConfigurationError, KafkaTimeoutError, OffsetOutOfRangeError
@@ -168,6 +168,7 @@ class _RangeConsumer(BatchConsumer):
             self.seek(partition, start)
         return polls_until(self, ends, wanted.times)
 
+    @override
     def poll(self, timeout_ms: float = 0, max_records: int | None = None) -> Polled:
         began_s = monotonic_s()
         try:

@@ -5,7 +5,7 @@ import inspect
 import weakref
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from contextlib import suppress
-from typing import Any, Final, Self, Unpack
+from typing import Any, Final, Self, Unpack, override
 
 from ..proto.errors import BadRecordError, IllegalStateError, KafkaError
 from .arguments import ConsumerArguments, invalid
@@ -97,6 +97,7 @@ class _View[K = Any, V = Any](Mapping[K, V]):
     def _contents(self) -> Contents:
         return self._started().contents
 
+    @override
     def __getitem__(self, key: K) -> V:
         contents = self._started().contents
         try:
@@ -107,12 +108,15 @@ class _View[K = Any, V = Any](Mapping[K, V]):
             value = contents.values[key]  # a good record may have replaced a bad one in the meantime
         return value
 
+    @override
     def __iter__(self) -> Iterator[K]:
         return (key for key in self.copy() if key in self._contents.values)
 
+    @override
     def __len__(self) -> int:
         return len(self._contents.values)
 
+    @override
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._topic!r}>"
 
@@ -120,14 +124,17 @@ class _View[K = Any, V = Any](Mapping[K, V]):
         """Returns the keys and values of this moment. Unlike `dict(view)`, it cannot meet a key that has just gone."""
         return self._contents.values.copy()
 
+    @override
     def keys(self) -> KeysView[K]:
         """Returns the keys of this moment."""
         return self.copy().keys()
 
+    @override
     def values(self) -> ValuesView[V]:
         """Returns the values of this moment."""
         return self.copy().values()
 
+    @override
     def items(self) -> ItemsView[K, V]:
         """Returns the keys and values of this moment."""
         return self.copy().items()

@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
 from functools import partial, wraps
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 from opentelemetry import context, propagate, trace
 from opentelemetry.propagators.textmap import Getter, Setter
@@ -55,16 +55,19 @@ Headers = list[tuple[str, bytes | None]]
 
 
 class _HeaderSetter(Setter[Headers]):
+    @override
     def set(self, carrier: Headers, key: str, value: str) -> None:
         carrier[:] = [header for header in carrier if header[0] != key]  # of a record that is passed on
         carrier.append((key, value.encode()))
 
 
 class _HeaderGetter(Getter[Headers]):
+    @override
     def get(self, carrier: Headers, key: str) -> list[str] | None:
         values = [value.decode(errors="replace") for name, value in carrier if name == key and value is not None]
         return values or None
 
+    @override
     def keys(self, carrier: Headers) -> list[str]:
         return [name for name, _ in carrier]
 
@@ -119,6 +122,7 @@ def _end_send(span: Span, outcome: RecordMetadata | KafkaError) -> None:
 class Producer[V = Any, K = Any](PlainProducer[V, K]):
     """A `klamm.client.Producer` with a span `send <topic>` for each record, which ends with its acknowledgement."""
 
+    @override
     def send(
         self,
         topic: str,
@@ -149,6 +153,7 @@ class AsyncProducer[V = Any, K = Any](PlainAsyncProducer[V, K]):
     """A `klamm.client.AsyncProducer` with the same spans."""
 
     @must_be_awaited
+    @override
     async def send(
         self,
         topic: str,
@@ -344,6 +349,7 @@ class Consumer[V = Any, K = Any](PlainConsumer[V, K]):
     Its parent is the span that sent the record. After `poll` or `next`, use `with consumer.processing(record):`.
     """
 
+    @override
     def run(
         self, handler: Callable[[ConsumerRecord[V, K]], object], producer: PlainProducer | None = None, **options: Any
     ) -> None:
@@ -353,6 +359,7 @@ class Consumer[V = Any, K = Any](PlainConsumer[V, K]):
         """
         super().run(_traced(handler, self.processing), producer, **options)
 
+    @override
     def run_batches(
         self,
         handler: Callable[[list[ConsumerRecord[V, K]]], object],
@@ -378,9 +385,11 @@ class Consumer[V = Any, K = Any](PlainConsumer[V, K]):
         """
         return _processing(self, record)
 
+    @override
     def __iter__(self) -> Iterator[ConsumerRecord[V, K]]:
         return _Loop(self, super().__iter__())
 
+    @override
     def __next__(self) -> ConsumerRecord[V, K]:
         # There is no span here, because nothing would tell when the work on the record ends.
         for record in super().__iter__():
@@ -391,6 +400,7 @@ class Consumer[V = Any, K = Any](PlainConsumer[V, K]):
 class AsyncConsumer[V = Any, K = Any](PlainAsyncConsumer[V, K]):
     """A `klamm.client.AsyncConsumer` with the same spans."""
 
+    @override
     async def run(
         self,
         handler: Callable[[ConsumerRecord[V, K]], object],
@@ -405,6 +415,7 @@ class AsyncConsumer[V = Any, K = Any](PlainAsyncConsumer[V, K]):
         """
         await super().run(_traced_async(handler, self.processing), producer, **options)
 
+    @override
     async def run_batches(
         self,
         handler: Callable[[list[ConsumerRecord[V, K]]], object],
@@ -430,6 +441,7 @@ class AsyncConsumer[V = Any, K = Any](PlainAsyncConsumer[V, K]):
         """
         return _processing(self, record)
 
+    @override
     def __aiter__(self) -> _AsyncLoop[V, K]:  # type: ignore[override]  # each loop needs a span of its own
         return _AsyncLoop(super().__aiter__())
 
@@ -437,6 +449,7 @@ class AsyncConsumer[V = Any, K = Any](PlainAsyncConsumer[V, K]):
 class ShareConsumer[V = Any, K = Any](PlainShareConsumer[V, K]):
     """A `klamm.client.ShareConsumer` in which each `with job:` is a span `process <topic>`, below its sender."""
 
+    @override
     def _around_work(self, record: ConsumerRecord) -> Any:
         return _processing(self, record)
 
@@ -444,5 +457,6 @@ class ShareConsumer[V = Any, K = Any](PlainShareConsumer[V, K]):
 class AsyncShareConsumer[V = Any, K = Any](PlainAsyncShareConsumer[V, K]):
     """A `klamm.client.AsyncShareConsumer` with the same spans."""
 
+    @override
     def _around_work(self, record: ConsumerRecord) -> Any:
         return _processing(self, record)

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import override
 
 from ..proto import metadata_pb2
 from ..proto.identifiers import GRPC_LISTENER, NODES_LISTENER, BrokerEpoch, BrokerId
@@ -14,6 +15,7 @@ class Endpoint:
     host: str
     port: int
 
+    @override
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

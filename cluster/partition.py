@@ -8,7 +8,7 @@ falls (rule 1) and the partition epoch grows with each record.
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final, NamedTuple, cast
+from typing import Final, NamedTuple, cast, override
 
 from ..base.invariant import InvariantError
 from ..proto import metadata_pb2
@@ -142,6 +142,7 @@ class PartitionImage:
         is_unsettled = replica in self.uncompared_replicas and self.evidence.is_unconfirmed
         return self.leader in (None, replica) or replica in self.conflicting_replicas or is_unsettled
 
+    @override
     def __str__(self) -> str:
         leader = "none" if self.leader is None else self.leader
         return (

@@ -5,7 +5,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 from uuid import UUID
 
 from ..base.background import keep_running
@@ -180,6 +180,7 @@ class _ResumeAt(ConsumerRebalanceListener):
         self._consumer = consumer
         self._next_offsets = next_offsets
 
+    @override
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
         for partition in assigned & self._next_offsets.keys():
             self._consumer.seek(partition, self._next_offsets[partition])

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from http.client import HTTPException
 from pathlib import Path
 from threading import Thread
-from typing import Final
+from typing import Final, override
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
@@ -37,14 +37,17 @@ class FolderNodes(LocalNodes):
         self._folder = folder
         self._layout = StandingCluster.load(folder).layout
 
+    @override
     def processes(self) -> Mapping[str, str]:
         cluster = StandingCluster.load(self._folder)  # other commands may have started nodes since
         states = cluster.states()
         return {spec.name: states[spec.name].value for spec in cluster.layout.nodes}
 
+    @override
     def combined(self) -> tuple[int, ...]:
         return tuple(broker.node_id for broker in self._layout.brokers if broker.is_combined)
 
+    @override
     async def replicas(self) -> Mapping[int, Replicas]:
         brokers = [broker for broker in self._layout.brokers if broker.http_port is not None]
         names = urlencode([("name[]", name) for name in (_LOG_END, _LEADER)])

@@ -4,7 +4,7 @@ import time
 from collections import deque
 from collections.abc import Mapping, Sequence
 from heapq import heapify, heappop, heapreplace
-from typing import Final
+from typing import Final, override
 
 from ..client import AsyncConsumer, ConsumerRecord
 from ..client.reading import POLL_TO_END_MS
@@ -62,9 +62,11 @@ class _BackwardCursor(_Cursor):
         self._window_bytes = 0
         self._has_dropped = False
 
+    @override
     def next_offset(self) -> int:
         return max(self.unread.start, self.unread.stop - self._length)
 
+    @override
     def add(self, records: Sequence[ConsumerRecord], position: int) -> bool:
         for record in records:
             if record.offset < self.unread.stop:
@@ -90,6 +92,7 @@ class _BackwardCursor(_Cursor):
         self._window_bytes = 0
         self._has_dropped = False
 
+    @override
     def rank(self) -> tuple[int, int]:
         return -self.ahead[0].timestamp, -self.ahead[0].offset
 

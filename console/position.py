@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, override
 
 from ..client.structs import TopicInfo
 
@@ -35,6 +35,7 @@ class Position:
         topic_id, time_ms, *offsets = text.split(".")
         return cls(topic_id, int(time_ms), tuple(int(offset) if offset else None for offset in offsets))
 
+    @override
     def __str__(self) -> str:
         offsets = ("" if offset is None else str(offset) for offset in self.offsets)
         return ".".join((self.topic_id, str(self.time_ms), *offsets))

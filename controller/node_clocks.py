@@ -8,7 +8,7 @@ active controller would at first be a majority by itself.
 
 import logging
 from collections.abc import Callable, Collection
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, override
 
 from ..base.clock import Clock
 from ..cluster.image import MetadataImage
@@ -34,6 +34,7 @@ class Node(NamedTuple):
     role: Role
     node_id: int
 
+    @override
     def __str__(self) -> str:
         return f"{self.role} {self.node_id}"
 

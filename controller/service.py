@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 import grpc
 import grpc.aio
@@ -116,6 +116,7 @@ class ControllerService(ControllerServicer):
         self._closed = True
         self._machine.log.wake()
 
+    @override
     async def Submit(self, request: Command, context: Context[Command, CommandResponse]) -> CommandResponse:
         """Carries out one command, or names the active controller."""
         remaining_s = context.time_remaining()
@@ -126,6 +127,7 @@ class ControllerService(ControllerServicer):
             timeout_ms = caller_waits_ms - _RESPONSE_MARGIN_MS
         return await self._controller.submit(request, timeout_ms=timeout_ms)
 
+    @override
     async def BrokerSession(
         self,
         request_iterator: AsyncIterator[BrokerHeartbeat],
@@ -148,6 +150,7 @@ class ControllerService(ControllerServicer):
         except (DecodeError, grpc.RpcError, grpc.aio.BaseError) as error:
             logger.info("broker_stream_failed error=%r", error)
 
+    @override
     async def ReportStall(
         self, request: ReportStallRequest, context: Context[ReportStallRequest, ReportStallResponse]
     ) -> ReportStallResponse:
@@ -155,6 +158,7 @@ class ControllerService(ControllerServicer):
         self._sessions.stall_reported(BrokerId(request.broker_id), BrokerEpoch(request.broker_epoch))
         return ReportStallResponse()
 
+    @override
     async def FollowMetadata(
         self, request: FollowMetadataRequest, context: Context[FollowMetadataRequest, MetadataBatch]
     ) -> AsyncIterator[MetadataBatch]:
@@ -193,6 +197,7 @@ class ControllerService(ControllerServicer):
                 yield records
                 next_offset = records.end_offset
 
+    @override
     async def DescribeQuorum(
         self, request: DescribeQuorumRequest, context: Context[DescribeQuorumRequest, DescribeQuorumResponse]
     ) -> DescribeQuorumResponse:

@@ -17,7 +17,7 @@ from __future__ import annotations  # noqa: TID251 - `inspect.signature` would m
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, override
 
 from .machine.cluster_processes import ClusterProcesses
 from .machine.cluster_users import ClusterUsers
@@ -159,6 +159,7 @@ class LocalCluster:
         self._closed = False
         self._log_sizes: dict[Path, int] = {}
 
+    @override
     def __repr__(self) -> str:
         size = f"brokers={len(self._layout.brokers)}, controllers={len(self._layout.controllers)}"
         return f"<LocalCluster {size}, Kafka at {self.kafka_bootstrap_servers}, gRPC at {self.bootstrap_servers}>"

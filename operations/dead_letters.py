@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, override
 from uuid import UUID
 
 from ..base.suggested_command import klamm_command
@@ -56,6 +56,7 @@ class Origin(NamedTuple):
     delivery_count: int
     reason: str
 
+    @override
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition} at offset {self.offset}"
 

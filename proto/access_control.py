@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass
 from enum import IntEnum
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
-from typing import Final
+from typing import Final, override
 
 from . import security_pb2
 
@@ -180,6 +180,7 @@ class AccessControlEntry:
     permission: Permission
     """ALLOW or DENY."""
 
+    @override
     def __str__(self) -> str:
         verb = "may" if self.permission is Permission.ALLOW else "may not"
         pattern = "*" if self.pattern_type is PatternType.PREFIXED else ""

@@ -16,7 +16,7 @@ The numbers are Kafka's (https://kafka.apache.org/protocol#protocol_error_codes)
 
 from datetime import timedelta
 from enum import IntEnum
-from typing import Any, ClassVar, Final
+from typing import Any, ClassVar, Final, override
 
 from .identifiers import TopicPartition
 
@@ -176,6 +176,7 @@ class KafkaError(Exception):
     grpc_status: ClassVar[str] = "FAILED_PRECONDITION"  # the name of a member of grpc.StatusCode
     message: ClassVar[str] = ""
 
+    @override
     def __init_subclass__(cls, *, code: ErrorCode | None = None, status: str | None = None) -> None:
         """Registers the class as the exception for `code`, if that is given.
 
@@ -190,6 +191,7 @@ class KafkaError(Exception):
         cls.message = text[0].lower() + text[1:].removesuffix(".")
         ERROR_TABLE[code] = cls
 
+    @override
     def __str__(self) -> str:
         return ", ".join(str(argument) for argument in self.args) or self.error_code.message
 
@@ -295,6 +297,7 @@ class BadRecordError(KafkaError):
         self.partition: int = record.partition
         self.offset: int = record.offset
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (str(self), self.record), self.__dict__
 

@@ -4,7 +4,7 @@ Only the wire uses -1 or "" for "none"; inside it is None, and the code that rea
 """
 
 from functools import lru_cache
-from typing import Final, NamedTuple, NewType
+from typing import Final, NamedTuple, NewType, override
 from uuid import UUID
 
 NodeId = NewType("NodeId", int)
@@ -68,6 +68,7 @@ class TopicPartition(NamedTuple):
     topic: str
     partition: int
 
+    @override
     def __str__(self) -> str:
         return f"{self.topic}-{self.partition}"
 
@@ -78,6 +79,7 @@ class TopicIdPartition(NamedTuple):
     topic_id: TopicId
     partition: int
 
+    @override
     def __str__(self) -> str:
         return f"{self.topic_id}-{self.partition}"
 

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable
 from dataclasses import replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 from urllib.parse import parse_qs, unquote
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -33,6 +33,7 @@ class RegistryAgent(Agent):
     def __init__(self, control_socket: Path) -> None:
         super().__init__(REGISTRY_ID, control_socket, end_fetches=lambda: None)
 
+    @override
     def faults_for(self, request: SeenRequest) -> list[ActiveFault]:
         return [fault for fault in super().faults_for(request) if fault.rule.selector.is_for_registry]
 

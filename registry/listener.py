@@ -8,7 +8,7 @@ import asyncio
 import logging
 import socket
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 import uvicorn
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -66,12 +66,14 @@ class _Protocol(H11Protocol):
         self._connection = connection
         self.is_lost = False
 
+    @override
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         connection = self._connection
         limited_app = connection.counted.limited(self.app, transport, partial(connection.allow, REQUEST_S_MAX))
         self.app = partial(_serve_request, connection, transport, limited_app)
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_lost = True
         super().connection_lost(exc)

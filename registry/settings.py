@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from ..client.config import admin_config
 from ..client.environment import argument_name
@@ -61,6 +61,7 @@ class Listener(NamedTuple):
     scheme: str
     address: Address
 
+    @override
     def __str__(self) -> str:
         return f"{self.scheme}://{self.address}"
 

@@ -1,7 +1,7 @@
 """Decodes the keys and values of records with the schemas that they name, and finds those that do not fit."""
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, override
 
 from ..base.escaping import printable
 from ..client import reading
@@ -35,6 +35,7 @@ class Misfit(NamedTuple):
     schema_id: SchemaId | None
     problem: str
 
+    @override
     def __str__(self) -> str:
         schema = "" if self.schema_id is None else f" (schema {self.schema_id})"
         return f"partition {self.partition}, offset {self.offset}, {self.part}{schema}: {printable(self.problem)}"

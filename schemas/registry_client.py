@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 from urllib.parse import quote, urlencode, urlsplit
 
 from ..proto.severity import Severity
@@ -170,6 +170,7 @@ class RegistryClient:
             login = base64.b64encode(f"{settings.user}:{settings.password}".encode()).decode()
             self._headers["Authorization"] = f"Basic {login}"
 
+    @override
     def __reduce__(self) -> tuple[type[RegistryClient], tuple[RegistrySettings]]:
         return type(self), (self.settings,)  # a TLS context cannot be pickled
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 
 class SchemaType(StrEnum):
@@ -149,6 +149,7 @@ class Difference:
         """True if Klamm's registry refuses the change by default."""
         return self.is_incompatible or self.gives_wrong_value
 
+    @override
     def __str__(self) -> str:
         kinds = f" ({', '.join(self.kinds)})" if self.kinds else ""
         return f"{self.path} {self.problem}{kinds}. {self.remedy}"

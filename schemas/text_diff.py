@@ -1,7 +1,7 @@
 """Schemas as readable text, and the lines in which two of them differ. Pure, and parses no more than JSON."""
 
 from difflib import SequenceMatcher
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple, override
 
 from ..base.exact_json import dump_json, parse_json
 from .schema import SchemaType
@@ -18,6 +18,7 @@ class DiffLine(NamedTuple):
     sign: Literal[" ", "-", "+", "@"]
     text: str
 
+    @override
     def __str__(self) -> str:
         return self.text if self.sign == "@" else f"{self.sign} {self.text}"
 

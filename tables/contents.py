@@ -3,7 +3,7 @@
 import copy
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -85,6 +85,7 @@ class Contents:
         self._learn(sample)
         self.type = self._columns_of(self.union)
 
+    @override
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_readers": {}}
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
-from typing import Any, Final
+from typing import Any, Final, override
 
 import confluent_kafka as ck
 
@@ -51,6 +51,7 @@ class KafkaProducer(AbstractContextManager["KafkaProducer"]):
         with klamm_errors():
             self._producer: Any = ck.Producer(settings)
 
+    @override
     def __exit__(self, *_: object) -> None:
         self._producer.purge()
 

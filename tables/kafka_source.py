@@ -7,7 +7,7 @@ for a partition that it does not fetch yet.
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 from uuid import UUID
 
 import confluent_kafka as ck
@@ -122,6 +122,7 @@ class KafkaSource(AbstractContextManager["KafkaSource"]):
             self._consumer: Any = ck.Consumer(self._settings)
 
     @klamm_errors()
+    @override
     def __exit__(self, *_: object) -> None:
         self._consumer.close()
 

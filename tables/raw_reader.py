@@ -1,6 +1,6 @@
 """Reads the batches of a poll into Arrow's columns, without an object for each record."""
 
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from ..client.consume.batch_readers import CodecReader
 from ..client.consume.positions import OpenBatch
@@ -19,12 +19,14 @@ class RawReader(CodecReader):
         super().__init__(_POLL_BYTES_MAX)
         self._columns = RawColumns()
 
+    @override
     def open(self, buffer: bytes, position: int, header: RecordBatchHeader) -> RecordCursor:
         if not header.compression:
             return RecordCursor(header, buffer, position + HEADER_SIZE, position + header.size_bytes)
         data = self._uncompressed(buffer, position, header)
         return RecordCursor(header, data, 0, len(data))
 
+    @override
     def read(self, batch: OpenBatch, first: int, taken: list[Any], records_max: int) -> bool:
         """Reads the whole batch. In place of its records, `taken` gets one object with the offset of the last one."""
         try:

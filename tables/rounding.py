@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal
-from typing import Any, Final
+from typing import Any, Final, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -40,6 +40,7 @@ class RoundedNumberError(InvalidRecordError):
         self.problem = problem
         """The message without the advice, which is for Python."""
 
+    @override
     def __str__(self) -> str:
         return (
             f"{self.problem}. To keep all digits, give its field a decimal in schema=, such as "

@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final, Unpack
+from typing import Any, Final, Unpack, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -253,6 +253,7 @@ class Scan:
             before += end - start
         return [replace(self, ranges=part, _shows_progress=False) for part in parts]
 
+    @override
     def __repr__(self) -> str:
         what = f"{'the latest of ' if self._latest_in else ''}up to {length_of(self.ranges):,} records"
         columns = "".join(f"\n  {field.name}: {field.type}" for field in self.schema)

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from itertools import chain
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -49,6 +49,7 @@ class Source(AbstractContextManager["Source"]):
         self._admin_arguments = {name: arguments[name] for name in arguments.keys() & CommonArguments.__annotations__}
         self.api_timeout_ms = self._consumer.api_timeout_ms
 
+    @override
     def __exit__(self, *exception: Any) -> None:
         self._consumer.__exit__(*exception)
 
@@ -138,6 +139,7 @@ class ExclusiveAssignor(StickyPartitionAssignor):
 
     name = "klamm-exclusive"
 
+    @override
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from queue import PriorityQueue
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn, override
 
 import dramatiq
 from dramatiq.common import iter_queue
@@ -51,6 +51,7 @@ class KlammBroker(dramatiq.Broker):
         self._thread = threading.local()
         self._give_up_at_s = math.inf  # set while the worker stops; a process has only one
 
+    @override
     def declare_queue(self, queue_name: str) -> None:
         """Checks the name. Actors call this at import, perhaps before a fork, so it must not connect."""
         if queue_name not in self.queues:
@@ -59,6 +60,7 @@ class KlammBroker(dramatiq.Broker):
             self.queues[queue_name] = topic
             self.emit_after("declare_queue", queue_name)
 
+    @override
     def enqueue(self, message: dramatiq.Message[Any], *, delay: int | None = None) -> dramatiq.Message[Any]:
         """Sends a message, and waits until it is stored. `delay` is in ms.
 
@@ -98,6 +100,7 @@ class KlammBroker(dramatiq.Broker):
         logger.error("follow_up_failed message=%s error=%s", message.message_id, error)
         return error
 
+    @override
     def emit_before(self, signal: str, *args: Any, **kwargs: Any) -> None:
         """Calls the middleware, and hands a stopping worker's waiting messages to the other workers.
 
@@ -112,6 +115,7 @@ class KlammBroker(dramatiq.Broker):
             _give_back_waiting(args[0].work_queue)
         super().emit_before(signal, *args, **kwargs)
 
+    @override
     def emit_after(self, signal: str, *args: Any, **kwargs: Any) -> None:
         """Calls the middleware, and notes on a processed message what the middleware has failed to send.
 
@@ -127,6 +131,7 @@ class KlammBroker(dramatiq.Broker):
         finally:
             self._thread.unsent = None
 
+    @override
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
         """Joins the queue's group. At most `prefetch` messages are without an outcome at a time."""
         try:
@@ -152,6 +157,7 @@ class KlammBroker(dramatiq.Broker):
             return False
         return queues <= {message.queue_name}
 
+    @override
     def join(self, queue_name: str, *, timeout: int | None = None) -> None:
         """Waits until all messages are done, also delayed ones.
 
@@ -165,6 +171,7 @@ class KlammBroker(dramatiq.Broker):
                     raise dramatiq.QueueJoinTimeout(queue_name)  # type: ignore[no-untyped-call]
                 time.sleep(0.05)
 
+    @override
     def flush(self, queue_name: str) -> None:
         """Deletes all messages of a queue, also delayed ones and those in its default topic for dead letters."""
         topic = self._connection.ensure(queue_name)
@@ -174,11 +181,13 @@ class KlammBroker(dramatiq.Broker):
             for name in (*delay_topics, topic, f"dlq.{topic}"):
                 admin.delete_records({(name, partition.partition): -1 for partition in partitions.get(name, ())})
 
+    @override
     def flush_all(self) -> None:
         """Flushes all declared queues."""
         for queue_name in self.queues:
             self.flush(queue_name)
 
+    @override
     def close(self) -> None:
         """Closes the producer. The broker can still be used, and then connects again."""
         self._connection.close()
@@ -198,11 +207,13 @@ class _Message(dramatiq.MessageProxy):
         self.error: BaseException | None = None
         held.add(job)
 
+    @override
     def stuff_exception(self, exception: BaseException) -> None:
         """Keeps the actor's error for `nack`, because Dramatiq has no public way to read it back."""
         super().stuff_exception(exception)
         self.error = exception
 
+    @override
     def clear_exception(self) -> None:
         super().clear_exception()
         self.error = None
@@ -234,6 +245,7 @@ class _Consumer(dramatiq.Consumer):
         self._resend = resend
         self._held: set[Job] = set()
 
+    @override
     def __next__(self) -> _Message | None:
         if self._jobs is None:
             return None
@@ -252,9 +264,11 @@ class _Consumer(dramatiq.Consumer):
             return None
         return _Message(message, job, self._held)
 
+    @override
     def ack(self, message: Any) -> None:
         self._settle(message, None)
 
+    @override
     def nack(self, message: Any) -> None:
         error = message.error
         self._settle(message, "failed by a middleware" if error is None else f"{type(error).__name__}: {error}")
@@ -277,10 +291,12 @@ class _Consumer(dramatiq.Consumer):
         if (jobs := self._jobs) is not None:
             jobs.stop_taking()
 
+    @override
     def requeue(self, messages: Iterable[Any]) -> None:
         for message in messages:
             message.let_go().give_back()
 
+    @override
     def close(self) -> None:
         jobs, self._jobs = self._jobs, None
         if jobs is None:

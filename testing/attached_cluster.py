@@ -4,7 +4,7 @@ import threading
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Final, Self
+from typing import Final, Self, override
 
 from ..deploy.control.remote import RemoteControl
 from ..deploy.local import START_SECONDS_MAX, STOP_SECONDS_MAX, LocalCluster
@@ -41,18 +41,22 @@ class AttachedCluster(LocalCluster):
         self._known_users = None
         self._closed = False
 
+    @override
     def __enter__(self) -> Self:
         return self
 
+    @override
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
 
     @property
+    @override
     def control(self) -> RemoteControl:
         return self._control
 
+    @override
     def start(self, *, wait: bool = True, timeout_s: float = START_SECONDS_MAX) -> Self:
         """Starts all nodes that are down."""
         self._start([spec for spec in self._layout.members if self.state_of(spec) is ProcessState.DOWN], (), timeout_s)
@@ -60,6 +64,7 @@ class AttachedCluster(LocalCluster):
             await_cluster(self._layout, self.observer, deadline=monotonic() + timeout_s)
         return self
 
+    @override
     def start_node(
         self, node: int | str, *, wait: bool = True, log_dir_lost: bool = False, timeout_s: float = START_SECONDS_MAX
     ) -> None:
@@ -68,6 +73,7 @@ class AttachedCluster(LocalCluster):
         if wait and spec.role == BROKER:
             await_unfenced(spec, self.observer, deadline=monotonic() + timeout_s)
 
+    @override
     def stop(self, *, timeout_s: float = STOP_SECONDS_MAX) -> None:
         """Does what `klamm down` does.
 
@@ -79,19 +85,23 @@ class AttachedCluster(LocalCluster):
         if killed:
             raise ClusterStateError(f"killed, because they did not stop within {timeout_s:g} s: {', '.join(killed)}")
 
+    @override
     def close(self) -> None:
         """Closes the connections. The cluster goes on."""
         self._closed = True
         self._forget_connections()
 
     @property
+    @override
     def _layout(self) -> ClusterLayout:
         return self._known_layout
 
     @property
+    @override
     def _processes(self) -> ClusterProcesses:
         return StandingCluster.load(self.data_folder).processes  # other programs may have started nodes since
 
+    @override
     def _lay_out_registry(self) -> None:
         with _STARTING, lock(self.data_folder):
             cluster = StandingCluster.load(self.data_folder)

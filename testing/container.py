@@ -13,7 +13,7 @@ Kafka clients alone.
 import time
 import uuid
 from http.client import HTTPException
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.error import HTTPError
 
 from ..base.install_advice import install_advice
@@ -100,6 +100,7 @@ class KlammContainer(DockerContainer):
         """Returns `kafka_bootstrap_servers`, under the name that KafkaContainer has for it."""
         return self.kafka_bootstrap_servers
 
+    @override
     def start(self, timeout: float = 60) -> KlammContainer:
         """Starts the container, and returns when clients can use the node, and its registry if it has one.
 

@@ -12,7 +12,7 @@ import socketserver
 import sys
 import threading
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 from ..deploy.control.remote import METHODS
 from ..deploy.control.remote_messages import ERRORS, decode, encode
@@ -47,6 +47,7 @@ class _Commands(socketserver.ThreadingUnixStreamServer):
 class _Call(socketserver.StreamRequestHandler):
     server: _Commands
 
+    @override
     def handle(self) -> None:
         with contextlib.suppress(ConnectionError):  # the caller has left, as after Ctrl-C
             line = self.rfile.readline()

@@ -1,6 +1,6 @@
 """What `klamm.on(...)` returns: requests that are selected, and a method for each thing that can happen to them."""
 
-from typing import Any, Protocol, TypeVar  # noqa: TID251
+from typing import Any, Protocol, TypeVar, override  # noqa: TID251
 
 from ..deploy.control.rule_check import check_selector
 from ..faults.fault_rule import Action, FaultRule, Selector
@@ -39,6 +39,7 @@ class FaultTarget[Added]:
         self.is_used = False
         """False until an action is called."""
 
+    @override
     def __repr__(self) -> str:
         return self._selector.as_code()
 

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Generator
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, override
 
 from ..deploy.control.fault import Fault
 from ..deploy.control.rule_check import check_broker
@@ -124,6 +124,7 @@ class AsyncFault(Twin[Fault]):
         self.id = fault.id
         self.rule = fault.rule
 
+    @override
     def __repr__(self) -> str:
         return repr(self._fault)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, override
 
 from ..deploy.machine.errors import ClusterStateError
 from ..deploy.machine.polling import pause, poll
@@ -46,6 +46,7 @@ class Group:
         self._client = client
         self.name = name
 
+    @override
     def __repr__(self) -> str:
         return f"<Group {self.name}>"
 

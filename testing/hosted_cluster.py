@@ -9,7 +9,7 @@ from __future__ import annotations  # noqa: TID251 - `inspect.signature` would m
 import functools
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, cast
+from typing import TYPE_CHECKING, Any, Final, Self, cast, override
 
 from ..deploy.control.remote import RemoteControl
 from ..deploy.local import START_SECONDS_MAX, LocalCluster
@@ -35,38 +35,46 @@ class HostedCluster(LocalCluster):
         lazy.start()
         self._lazy = lazy
 
+    @override
     def __enter__(self) -> Self:
         return self.start()
 
+    @override
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.close()
 
     @property
+    @override
     def cluster_settings(self) -> Mapping[str, str]:
         return cast(Mapping[str, str], self._lazy.read("cluster_settings"))
 
     @property
+    @override
     def is_closed(self) -> bool:
         return bool(self._lazy.read("is_closed"))
 
     @property
+    @override
     def control(self) -> RemoteControl:
         return _HostedControl(self._lazy)
 
     @property
+    @override
     def observer(self) -> ClusterObserver:
         def call(method: str, /, *arguments: Any, **options: Any) -> Any:
             return self._lazy.call(f"observer.{method}", *arguments, **options)
 
         return cast("ClusterObserver", Proxy(call))
 
+    @override
     def start(self, *, wait: bool = True, timeout_s: float = START_SECONDS_MAX) -> Self:
         self._lazy.start_nodes(wait=wait, timeout_s=timeout_s)
         return self
 
     @property
+    @override
     def _layout(self) -> ClusterLayout:
         return cast(ClusterLayout, self._lazy.read("layout"))  # each time, because a connection can add the registry
 
@@ -75,6 +83,7 @@ class _HostedControl(RemoteControl):
     def __init__(self, lazy: LazyCluster) -> None:
         self._lazy = lazy
 
+    @override
     def _ask(self, method: str, *arguments: Any, **options: Any) -> Any:
         __tracebackhide__ = True
         return self._lazy.call(f"control.{method}", *arguments, **options)

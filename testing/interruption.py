@@ -7,7 +7,7 @@ The broker only holds the request. A thread of the test's process then does the 
 import contextlib
 import threading
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, override
 
 from ..deploy.control.fault import Fault
 from ..deploy.machine.errors import ClusterStateError, DeployError
@@ -52,12 +52,14 @@ class Interruption(Fault):
         self._thread = threading.Thread(target=self._run, name="klamm-testing-fault", daemon=True)
         self._thread.start()
 
+    @override
     def remove(self) -> None:
         """Ends the fault, after an action that has begun is over."""
         self._ended.set()
         super().remove()
         self._thread.join()
 
+    @override
     def _hit(self, hits: int) -> SeenRequest | None:
         request = self._control.wait_for_hit(self.id, hits, _POLL_SECONDS)
         if request is not None and self._done < hits:

@@ -5,7 +5,7 @@ from __future__ import annotations  # noqa: TID251 - `inspect.signature` would m
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 from ..base.wording import count_of
 from ..client.produce.inbox import to_inbox
@@ -62,6 +62,7 @@ class Queue:
         self._client = client
         self.name = name
 
+    @override
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"
 

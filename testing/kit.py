@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, Unpack
+from typing import Any, Self, Unpack, override
 
 from ..client.queue_settings import ATTEMPTS, BACKOFF, LOCK
 from ..deploy.control.fault import Fault
@@ -117,6 +117,7 @@ class Kit(Assertions):
         kit.core.start()
         return kit
 
+    @override
     def __repr__(self) -> str:
         return f"<Kit at {self.bootstrap_servers}>"
 

@@ -9,7 +9,7 @@ import textwrap
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, override
 
 from ..deploy.machine.errors import DeployError, WaitTimeoutError
 from .process_tree import ProcessTree
@@ -88,6 +88,7 @@ class Program:
         self.crashes = 0
         """How often it has ended with an error by itself."""
 
+    @override
     def __repr__(self) -> str:
         return f"<Program {self.name}: {'running' if self.is_running else f'exit code {self.exit_code}'}>"
 

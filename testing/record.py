@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, override
 
 from ..schemas.wire_format import unframe
 from .python_values import is_message, is_model, plain
@@ -93,6 +93,7 @@ class Record:
             raise ValueError(f"{self!r} does not come from a topic of the kit, so it has no schema registry")
         return self._decode(self, part)
 
+    @override
     def __repr__(self) -> str:
         key = "" if self.key is None else f" key={_short(self.key)}"
         return f"<Record {self.topic}-{self.partition}@{self.offset}{key} value={_short(self.value)}>"

@@ -6,7 +6,7 @@ The schemas are the test's own, so the codecs run in its process and not in a sa
 import os
 from collections.abc import Callable, Mapping
 from types import UnionType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, cast, override
 
 from ..deploy.machine.registry_extra import check_registry_extra
 from ..schemas.formats import Codec, format_of
@@ -100,6 +100,7 @@ class RecordSchemas:
             raise ValueError("a record that was pickled cannot be decoded, because it has lost its schema registry")
         return self._registry.client()
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         """Leaves the registry out when a record is pickled."""
         return RecordSchemas, (None,)

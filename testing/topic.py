@@ -3,7 +3,7 @@
 import inspect
 from collections.abc import Callable, Generator, Iterable, Mapping
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self, override
 
 from ..client.structs import ConfigResource, ConfigResourceType, NewTopic
 from ..deploy.machine.settings import as_texts
@@ -39,6 +39,7 @@ class Topic:
         self._client = client
         self.name = name
 
+    @override
     def __repr__(self) -> str:
         return f"<Topic {self.name}>"
 

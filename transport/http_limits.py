@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, override
 
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -39,12 +39,14 @@ class HttpLimits:
         limits = self
 
         class LimitedProtocol(H11Protocol):
+            @override
             def connection_made(self, transport: Any) -> None:
                 super().connection_made(transport)
                 self._counted = HttpConnection(limits, self.client[0] if self.client else "", transport.abort)
                 self.app = self._counted.limited(self.app, transport)
                 self._counted.opened()
 
+            @override
             def connection_lost(self, exc: Exception | None) -> None:
                 super().connection_lost(exc)
                 self._counted.closed()

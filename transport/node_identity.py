@@ -8,7 +8,7 @@ whose id its messages may have. What is not in this table is refused (`node_guar
 import re
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, override
 
 from ..proto.errors import KafkaConfigurationError
 
@@ -33,6 +33,7 @@ class NodeName(NamedTuple):
     role: NodeRole
     node_id: int
 
+    @override
     def __str__(self) -> str:
         return f"klamm://{self.cluster}/{self.role}/{self.node_id}"
 

@@ -18,7 +18,7 @@ import ipaddress
 import logging
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, override
 
 import grpc
 import grpc.aio
@@ -205,40 +205,50 @@ class RenewedChannel(grpc.aio.Channel):
             self._old.discard(connection)
             self._start(connection.channel.close())
 
+    @override
     async def close(self, grace: float | None = None) -> None:
         """Ends all calls."""
         self._is_closed = True
         old, self._old = self._old, set()
         await asyncio.gather(*(connection.channel.close(grace) for connection in (*old, self._newest)), *self._tasks)
 
+    @override
     async def __aenter__(self) -> Self:
         if self._servers is not None:
             await self._servers.refresh(self._target)
         return self
 
+    @override
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc_val: BaseException | None, exc_tb: TracebackType | None
     ) -> None:
         await self.close()
 
+    @override
     def get_state(self, try_to_connect: bool = False) -> grpc.ChannelConnectivity:
         return self.newest().channel.get_state(try_to_connect)
 
+    @override
     async def wait_for_state_change(self, last_observed_state: grpc.ChannelConnectivity) -> None:
         await self._newest.channel.wait_for_state_change(last_observed_state)
 
+    @override
     async def channel_ready(self) -> None:
         await self.newest().channel.channel_ready()
 
+    @override
     def unary_unary(self, *arguments: Any, **options: Any) -> Any:
         return _Method(self, "unary_unary", arguments, options)
 
+    @override
     def unary_stream(self, *arguments: Any, **options: Any) -> Any:
         return _Method(self, "unary_stream", arguments, options)
 
+    @override
     def stream_unary(self, *arguments: Any, **options: Any) -> Any:
         return _Method(self, "stream_unary", arguments, options)
 
+    @override
     def stream_stream(self, *arguments: Any, **options: Any) -> Any:
         return _Method(self, "stream_stream", arguments, options)
 

@@ -8,7 +8,7 @@ import logging
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...base.clock import Clock
 from ...node.process.bounded_log import BoundedLog
@@ -109,6 +109,7 @@ class _Text:
     def __init__(self, finding: Finding) -> None:
         self._finding = finding
 
+    @override
     def __str__(self) -> str:
         warning = self._finding.warning
         return f"message={warning.message} {warning.remedy}"

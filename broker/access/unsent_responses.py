@@ -10,7 +10,7 @@ too, and the user keeps its connections unless other responses than fetches over
 
 import asyncio
 from collections.abc import Iterable
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 from ...base.budget import Budget
 from ...node.process.memory_scale import MEMORY_SCALE
@@ -99,6 +99,7 @@ class UnsentResponses(Budget[Receiver]):
         return turn
 
     @property
+    @override
     def is_exceeded(self) -> bool:
         """True if connections must be closed.
 

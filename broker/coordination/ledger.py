@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import lru_cache
 from hashlib import blake2b
 from itertools import chain
-from typing import Final
+from typing import Final, override
 
 from ...base.budget import Budget
 from ...proto.identifiers import ProducerId
@@ -53,9 +53,11 @@ class StateBudget(Budget[Hashable]):
         self._names: dict[str, str] = {}  # of the accounts that hold something, once their users have been active
 
     @property
+    @override
     def configured_limit(self) -> int:
         return self._configured_limit
 
+    @override
     def name_of(self, user: str) -> str:
         return self._names.get(user, "")
 
@@ -75,6 +77,7 @@ class StateBudget(Budget[Hashable]):
         self.add(holder, account, change)
         self._lower_limit()
 
+    @override
     def release(self, holder: Hashable) -> None:
         account = self._user_of.get(holder)
         super().release(holder)

@@ -7,6 +7,7 @@ Every append is made under the coordinator's leader epoch, so it succeeds only w
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Sequence
+from typing import override
 
 from ...base.background import start_awaited
 from ...base.clock import Clock
@@ -50,6 +51,7 @@ class ReplicaStateLog:
         self._topic_id = topic_id
         self._leader_epoch = leader_epoch
 
+    @override
     def __str__(self) -> str:
         return str(self._topic_partition)
 

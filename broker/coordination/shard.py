@@ -16,7 +16,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field
 from enum import Enum
-from typing import Any, Final, cast
+from typing import Any, Final, cast, override
 
 from ...base.background import start_awaited
 from ...base.clock import Clock
@@ -94,6 +94,7 @@ class Shard[M: StateMachine](ABC):
         self.queue = AppendQueue(log, context.append_timeout_ms, context.guard, self.ledger)
         self._loaded_accounts: dict[str, str] = {}  # by key, until the shard is active
 
+    @override
     def __str__(self) -> str:
         return str(self.log)
 

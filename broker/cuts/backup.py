@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from typing import Final
+from typing import Final, override
 
 from ...base.backoff import Backoff
 from ...cluster.image import MetadataImage
@@ -100,6 +100,7 @@ class BackupCuts(LeaderCuts):
     async def handle(self, request: ForwardedRequest, _: object) -> ForwardedResponse:
         return ForwardedResponse(round=await self.take_step(request.backup_cut))
 
+    @override
     def _take_starts(self, cut: Cut) -> None:
         super()._take_starts(cut)
         shards = self._groups.shards()
@@ -111,10 +112,12 @@ class BackupCuts(LeaderCuts):
             for group_id in (*shard.offsets.group_ids(), *shard.share_groups):
                 self._offsets[group_id] = dict(shard.offsets.committed(group_id))
 
+    @override
     def _take_ends(self, cut: Cut) -> None:
         super()._take_ends(cut)
         self._stable_offsets = {partition.key: partition.last_stable_offset for partition in self._led()}
 
+    @override
     async def _use_cut(self, cut: Cut, request: RoundRequest) -> RoundResponse:
         stable_offsets = self._stable_offsets
         groups = self._offsets

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, override
 
 from ...faults.agent.call import error_of
 from ...faults.fault_rule import FaultRule
@@ -115,10 +115,12 @@ class StreamedFetchCall(UnaryCall):
         super().__init__(APIS["Fetch"], complete, handle)
         self._positions = positions
 
+    @override
     async def refuse(self, rule: FaultRule) -> Any:
         self._forget_failed(rule)
         return await super().refuse(rule)
 
+    @override
     def with_error(self, response: Any, rule: FaultRule) -> Any:
         """Returns the response with the error, also for selected partitions that it left out as unchanged."""
         self._forget_failed(rule)

@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, NoReturn, cast
+from typing import Any, Final, NoReturn, cast, override
 
 import grpc
 
@@ -65,6 +65,7 @@ class ServiceWithFaults(BrokerService):
 
         return serve
 
+    @override
     async def _fetch_on(
         self, stream: FetchStream, client: ClientView, context: Context, request: broker_pb2.FetchRequest, /
     ) -> broker_pb2.FetchResponse:
@@ -122,10 +123,12 @@ class ServiceWithFaults(BrokerService):
 
     # --- produce ---------------------------------------------------------------------------------------------
 
+    @override
     async def Produce(self, request: broker_pb2.ProduceRequest, context: Context) -> broker_pb2.ProduceResponse:
         response = await super().Produce(request, context)
         return await cut(context) if response is _CUT_RESPONSE else response
 
+    @override
     async def ProduceStream(
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
     ) -> AsyncIterator[broker_pb2.ProduceResponse]:
@@ -134,6 +137,7 @@ class ServiceWithFaults(BrokerService):
             async for response in responses:
                 yield await cut(context) if response is _CUT_RESPONSE else response
 
+    @override
     def _appender_for(self, client: ClientView, context: Context, /) -> Append:
         append = super()._appender_for(client, context)
         if self.ignores(context):
@@ -151,6 +155,7 @@ class ServiceWithFaults(BrokerService):
     def _refuse_batch(self, batch: broker_pb2.PartitionProduceRequest, error: ErrorCode) -> ProduceOutcome:
         return self._parts.replica_manager.appender.refuse(produce_of(batch), error, error.message)
 
+    @override
     def _produce_response(
         self, client: ClientView, request: broker_pb2.ProduceRequest, outcomes: Outcomes
     ) -> broker_pb2.ProduceResponse:

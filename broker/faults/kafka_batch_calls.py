@@ -4,7 +4,7 @@ import asyncio
 import struct
 from collections.abc import Awaitable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...base.background import start_awaited
 from ...faults.agent.call import error_of
@@ -64,6 +64,7 @@ class ProduceCall(_BatchCall):
         self._request = produce.read_request(frame, position, route.version, context.entries_max)
         self._names = [produce.name_of(topic, context) for topic in self._request.topics]
 
+    @override
     def fields(self) -> dict[str, Any]:
         partitions = tuple(seen_batch(name, batch.number, self._records(batch)) for name, _, batch in self._batches())
         request = self._request
@@ -159,6 +160,7 @@ class FetchCall(_BatchCall):
         super().__init__(route, frame, position, context)
         self._request = fetch_request.read_request(frame, position, route.version, context.entries_max)
 
+    @override
     def fields(self) -> dict[str, Any]:
         partitions = tuple(
             SeenPartition(

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from ...cluster.security.acls import ANONYMOUS
 from ...faults.agent.agent import Agent
@@ -36,12 +36,14 @@ class RoutesWithFaults(Routes):
         self._library = ""
         self._share_sessions: Sessions = {}
 
+    @override
     def find(self, key: int, version: int) -> Route:
         route = find_route(key, version)
         if version < self.oldest_version(route.api):
             raise UnservedVersionError(f"{route.api.name} version {version} was removed in Kafka 4")
         return replace(route, handle=partial(self._serve_frame if route.api.by_hand else self._serve_message, route))
 
+    @override
     def oldest_version(self, api: Api) -> int:
         """Returns the oldest version that Kafka 4 accepts (KIP-896), so that a client that it refuses does not pass a
         test.
@@ -51,6 +53,7 @@ class RoutesWithFaults(Routes):
             version += 1
         return version
 
+    @override
     def log_in(self, route: Route, frame: bytearray, handle: Callable[[Route, bytearray], Any]) -> Any:
         client_id, body = read_client_id(frame, route)
         if self._agent.ignores(client_id) or route.read is None:

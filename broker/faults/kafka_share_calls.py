@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from datetime import timedelta
 from itertools import groupby
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
@@ -57,6 +57,7 @@ class ShareCall(MessageCall):
         )
         return replace(request, topics=(*request.topics, *others))
 
+    @override
     def fields(self) -> dict[str, Any]:
         partitions = tuple(
             SeenPartition(topic=part.topic, partition=part.partition, acknowledged=tuple(_acknowledged(part.entity)))
@@ -65,12 +66,15 @@ class ShareCall(MessageCall):
         )
         return super().fields() | {"partitions": partitions}
 
+    @override
     def start(self) -> Awaitable[bytes]:
         return self._encoded(self._handle(self._as_sent))
 
+    @override
     def can_fail(self, rule: FaultRule) -> bool:
         return rule.fails_whole_response or bool(self._request.topics)
 
+    @override
     def refuse(self, rule: FaultRule) -> Awaitable[bytes]:
         if rule.fails_whole_response:
             return self._encoded(self._failed(empty_response(self._kind, self._request), rule))
@@ -90,6 +94,7 @@ class ShareCall(MessageCall):
             rest = replace(rest, max_records=0, batch_size=0, max_bytes=0, min_bytes=0, max_wait=timedelta(0))
         return self._encoded(self._fail_result(self._encoded(self._handle(rest)), rule))
 
+    @override
     def with_error(self, response: bytes, rule: FaultRule) -> bytes:
         """Returns the response with the error, also for selected partitions that it did not list."""
         message = self._decode(response)
@@ -125,6 +130,7 @@ class ShareCall(MessageCall):
         )
         return replace(topic, partitions=tuple(partitions))
 
+    @override
     def describe(self, request: SeenRequest, response: bytes) -> SeenRequest:
         message = self._decode(response)
         results = {

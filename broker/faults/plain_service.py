@@ -3,7 +3,7 @@
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import partial
-from typing import Any, cast
+from typing import Any, cast, override
 
 from ...faults.agent.agent import Agent
 from ...proto import records_pb2 as pb
@@ -25,10 +25,12 @@ class RecordsWithFaults(RecordsService):
         self._agent = agent
         self._faults = broker
 
+    @override
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
         response: pb.PublishResponse = await self._unary("Produce", publish_call, super().Publish, request, context)
         return response
 
+    @override
     async def Read(self, request: pb.ReadRequest, context: Context) -> pb.ReadResponse:
         response: pb.ReadResponse = await self._unary("Fetch", read_call, super().Read, request, context)
         return response
@@ -54,6 +56,7 @@ class RecordsWithFaults(RecordsService):
             await end_call(context, response.status, response.message, response.metadata)
         return response
 
+    @override
     async def TakeJobs(
         self, requests: AsyncIterator[pb.TakeJobsRequest], context: Context
     ) -> AsyncIterator[pb.TakeJobsResponse]:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
-from typing import Final
+from typing import Final, override
 
 from ...base.clock import Clock
 from ...cluster.deleting_settings import OFFSETS_RETENTION
@@ -164,9 +164,11 @@ class GroupCoordinator(Coordinator["GroupShard"]):
             if checks_all:
                 next_check_s = loop.time() + interval_s
 
+    @override
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> GroupShard:
         return GroupShard(log, topic_id, self._context)
 
+    @override
     def _topics_changed(self, old: MetadataImage, new: MetadataImage) -> None:
         """Tells the shards that the topics have changed.
 

@@ -13,6 +13,7 @@ Offsets that were committed in a transaction count if its marker says so. Those 
 
 import logging
 from collections.abc import Iterator, Sequence
+from typing import override
 
 from ...proto.kafka_types import WireError
 from ...proto.records.transaction_marker import TransactionMarker
@@ -50,9 +51,11 @@ class GroupReplay(TransactionalReplay):
         self.offsets = CommittedOffsets()
         self._skipped_count = 0
 
+    @override
     def __str__(self) -> str:
         return f"offsets={len(self.offsets)} skipped={self._skipped_count}"
 
+    @override
     def replay(self, record: LogRecord) -> None:
         try:
             known = self._replay(record)
@@ -85,9 +88,11 @@ class GroupReplay(TransactionalReplay):
             self._last_commits[key] = record
         return True
 
+    @override
     def end_transaction(self, marker: TransactionMarker) -> None:
         self._last_commits.update(self._waiting.end(marker.producer_id, commits=marker.commits))
 
+    @override
     def finish(self) -> Iterator[None]:
         """Parses the offsets, one in each step."""
         for record in self._last_commits.values():

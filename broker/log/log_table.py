@@ -1,7 +1,7 @@
 """The logs of one directory, and what its background work learns from their replicas and tells them."""
 
 from collections.abc import Awaitable, Callable, ItemsView, Iterable, Iterator, Mapping, ValuesView
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from ...proto.identifiers import Offset, TopicIdPartition, TopicPartition
 from .checkpoints.high_watermarks import HighWatermarks
@@ -52,21 +52,27 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         self._on_event = on_event
         self._passed_below = passed_below
 
+    @override
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
         return self._logs[key]
 
+    @override
     def __contains__(self, key: object) -> bool:
         return key in self._logs
 
+    @override
     def __iter__(self) -> Iterator[TopicIdPartition]:
         return iter(self._logs)
 
+    @override
     def __len__(self) -> int:
         return len(self._logs)
 
+    @override
     def values(self) -> ValuesView[PartitionLog]:
         return self._logs.values()
 
+    @override
     def items(self) -> ItemsView[TopicIdPartition, PartitionLog]:
         return self._logs.items()
 

@@ -11,7 +11,7 @@ Only `broker/log` uses the log's parts. Other code has its methods, and the func
 """
 
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from ...proto.errors import CorruptRecordError, KafkaStorageError, OffsetOutOfRangeError, RecordListTooLargeError
 from ...proto.identifiers import LeaderEpoch, Offset, TopicId
@@ -130,6 +130,7 @@ class PartitionLog:
             checkpoint=self.checkpoint,
         )
 
+    @override
     def __repr__(self) -> str:
         return f"PartitionLog({self.topic_partition}, {self.offsets.start}..{self.offsets.end})"
 

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 import grpc
 from google.protobuf.message import DecodeError
@@ -73,6 +73,7 @@ class ForwardingService(forwarding_pb2_grpc.ForwardingServicer):
             logger.exception("forwarded_request_failed content=%s", content)
             return ForwardedResponse(error_code=UnknownServerError.error_code)
 
+    @override
     async def Forward(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
         self, request_iterator: object, context: Context
     ) -> None:

@@ -16,7 +16,7 @@ Start with `lead` and `follow`. A leader's work is done by `LeaderReplica`, and 
 """
 
 import logging
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 from ...base.invariant import invariant
 from ...cluster.image import PartitionImage
@@ -123,6 +123,7 @@ class Partition:
         self._guard: ReplicaGuard | None = ReplicaGuard(self)  # these two are None after `release`
         self._compaction: CoordinatedCompaction | None = CoordinatedCompaction(self)
 
+    @override
     def __str__(self) -> str:
         return f"{self.topic}-{self.topic_id_partition.partition}"
 

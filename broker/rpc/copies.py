@@ -5,6 +5,7 @@ They need Alter on the cluster, because their batches pass none of the checks of
 
 from collections.abc import AsyncIterator
 from functools import partial
+from typing import override
 
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto.broker_pb2 import AppendCopyRequest, AppendCopyResponse
@@ -22,9 +23,11 @@ class CopyCalls(AdminCalls):
 
     _large_batches: LargeBatches
 
+    @override
     async def AppendCopy(self, request: AppendCopyRequest, context: Context) -> AppendCopyResponse:
         return await self._append_copy(request, request.batches, context)
 
+    @override
     async def AppendLargeCopy(self, requests: AsyncIterator[AppendCopyRequest], context: Context) -> AppendCopyResponse:
         first = await anext(requests, AppendCopyRequest())
         client = self._parts.seen_by(context)

@@ -1,7 +1,7 @@
 """An interceptor that refuses the calls of clients while the broker is cut off (`detection/cut_off.py`)."""
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 import grpc
 import grpc.aio
@@ -22,6 +22,7 @@ class CutOffGuard(grpc.aio.ServerInterceptor):
     def __init__(self, is_cut_off: Callable[[], bool]) -> None:
         self._is_cut_off = is_cut_off
 
+    @override
     async def intercept_service(
         self,
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],

@@ -1,7 +1,7 @@
 """The call of the gRPC service Broker with which a backup gets its cut. The rules are in `cuts/`."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from typing import Final, override
 
 from ...cluster.security.acls import Operation, ResourceType
 from ...cluster.topic_names import is_internal_topic
@@ -24,6 +24,7 @@ class CutCalls(AdminCalls):
     _take_cut: TakeCut
     """`BackupCuts.take`. The broker sets it."""
 
+    @override
     async def TakeCut(self, request: TakeCutRequest, context: Context) -> TakeCutResponse:
         client = self._parts.seen_by(context)
         if not client.allows(Operation.DESCRIBE, ResourceType.CLUSTER):

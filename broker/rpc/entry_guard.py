@@ -6,7 +6,7 @@ has no such guard, because there every client has all permissions.
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Any, Final, override
 
 import grpc
 import grpc.aio
@@ -40,6 +40,7 @@ class EntryGuard(grpc.aio.ServerInterceptor):
         self._entries_max = entries_max
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
 
+    @override
     async def intercept_service(
         self,
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],

@@ -6,7 +6,7 @@ holds all the rules. They also limit how many items a request may have.
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import OFFSETS_TOPIC
@@ -150,6 +150,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- finding the coordinator -----------------------------------------------------------------------------
 
+    @override
     async def FindCoordinator(
         self, request: broker_pb2.FindCoordinatorRequest, context: Context
     ) -> broker_pb2.FindCoordinatorResponse:
@@ -184,6 +185,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- members ---------------------------------------------------------------------------------------------
 
+    @override
     async def JoinGroup(self, request: broker_pb2.JoinGroupRequest, context: Context) -> broker_pb2.JoinGroupResponse:
         await check_count(context, request.protocols, PROTOCOLS_PER_REQUEST_MAX, "protocols")
         result = await self._parts.seen_by(context).groups.join(
@@ -221,6 +223,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             ],
         )
 
+    @override
     async def SyncGroup(self, request: broker_pb2.SyncGroupRequest, context: Context) -> broker_pb2.SyncGroupResponse:
         await check_count(context, request.assignments, MEMBERS_PER_REQUEST_MAX, "assignments")
         result = await self._parts.seen_by(context).groups.sync(
@@ -242,6 +245,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             assignment=result.assignment,
         )
 
+    @override
     async def Heartbeat(self, request: broker_pb2.HeartbeatRequest, context: Context) -> broker_pb2.HeartbeatResponse:
         error = self._parts.seen_by(context).groups.heartbeat(
             HeartbeatRequest(
@@ -250,6 +254,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         )
         return broker_pb2.HeartbeatResponse(error_code=error)
 
+    @override
     async def LeaveGroup(
         self, request: broker_pb2.LeaveGroupRequest, context: Context
     ) -> broker_pb2.LeaveGroupResponse:
@@ -271,12 +276,14 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- offsets ---------------------------------------------------------------------------------------------
 
+    @override
     async def OffsetCommit(
         self, request: broker_pb2.OffsetCommitRequest, context: Context
     ) -> broker_pb2.OffsetCommitResponse:
         await check_count(context, request.offsets, OFFSETS_PER_REQUEST_MAX, "offsets")
         return _committed(request, await self._parts.seen_by(context).groups.commit_offsets(_offset_commit(request)))
 
+    @override
     async def CommitTransactionOffsets(
         self, request: broker_pb2.CommitTransactionOffsetsRequest, context: Context
     ) -> broker_pb2.OffsetCommitResponse:
@@ -296,6 +303,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         )
         return _committed(request.offsets, result)
 
+    @override
     async def OffsetFetch(
         self, request: broker_pb2.OffsetFetchRequest, context: Context
     ) -> broker_pb2.OffsetFetchResponse:
@@ -314,6 +322,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         await _add_other_groups(response, request.other_group_ids, fetch)
         return response
 
+    @override
     async def OffsetDelete(
         self, request: broker_pb2.OffsetDeleteRequest, context: Context
     ) -> broker_pb2.OffsetDeleteResponse:
@@ -331,6 +340,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- lists, descriptions, deletion -----------------------------------------------------------------------
 
+    @override
     async def ListGroups(
         self, request: broker_pb2.ListGroupsRequest, context: Context
     ) -> broker_pb2.ListGroupsResponse:
@@ -354,6 +364,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             ],
         )
 
+    @override
     async def DescribeGroups(
         self, request: broker_pb2.DescribeGroupsRequest, context: Context
     ) -> broker_pb2.DescribeGroupsResponse:
@@ -379,6 +390,7 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
             ]
         )
 
+    @override
     async def DeleteGroups(
         self, request: broker_pb2.DeleteGroupsRequest, context: Context
     ) -> broker_pb2.DeleteGroupsResponse:

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, override
 
 import grpc
 import grpc.aio
@@ -65,6 +65,7 @@ class LoginGuard(grpc.aio.ServerInterceptor):
         logins.on_extended = self._extend
         self._next_look: asyncio.TimerHandle | None = None
 
+    @override
     async def intercept_service(
         self,
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],

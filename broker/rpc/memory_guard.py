@@ -10,7 +10,7 @@ import asyncio
 import inspect
 import zlib
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import grpc
 import grpc.aio
@@ -75,6 +75,7 @@ class MemoryGuard(grpc.aio.ServerInterceptor):
         self._memory = memory
         self._methods: dict[str, _Method] = {}
 
+    @override
     async def intercept_service(
         self,
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],
@@ -309,6 +310,7 @@ class _PacedCall(_Call):
         self._is_joining = False
         self._pieces: PieceStream | None = None  # while the method runs
 
+    @override
     async def _run_method(self, context: Context) -> None:
         pieces = PieceStream(self._pace, context, GRPC_MESSAGE_BYTES_MAX, self._count_pieces)
         self._pieces = pieces
@@ -325,10 +327,12 @@ class _PacedCall(_Call):
         finally:
             self._pieces = None  # it leads to the context, which leads back here
 
+    @override
     async def _write(self, _: Context, response: Any) -> None:
         assert self._pieces is not None
         await self._pieces.write(self.encode(response))
 
+    @override
     def decode(self, data: bytes) -> Any:
         """Returns the request, or a coroutine for it if it needs further reads. Those get their frames as they are."""
         if not self._is_joining and not is_frame(data):

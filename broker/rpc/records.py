@@ -4,6 +4,7 @@ import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Mapping
 from contextlib import aclosing, contextmanager
 from functools import partial
+from typing import override
 
 import grpc
 
@@ -39,6 +40,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
         self._clock = clock
         self._request_times = request_times
 
+    @override
     async def Login(self, request: records_pb2.LoginRequest, context: Context) -> records_pb2.LoginResponse:
         """Logs in as the service Broker does, so that clients need no second .proto file."""
         step = await self._broker.Login(broker_pb2.LoginRequest(), context)
@@ -46,6 +48,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
             auth_bytes=step.auth_bytes, token=step.token, lifetime_ms=step.lifetime_ms, exchange_id=step.exchange_id
         )
 
+    @override
     async def Publish(self, request: records_pb2.PublishRequest, context: Context) -> records_pb2.PublishResponse:
         caller = self._caller(context)
         try:
@@ -64,6 +67,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
             await end_call(context, status, message, metadata)
         return response
 
+    @override
     async def Read(self, request: records_pb2.ReadRequest, context: Context) -> records_pb2.ReadResponse:
         caller = self._caller(context)
         try:
@@ -75,6 +79,7 @@ class RecordsService(records_pb2_grpc.RecordsServicer):
             self._broker.hold_response(context, caller.peer, response.ByteSize())
         return response
 
+    @override
     async def TakeJobs(
         self, requests: AsyncIterator[records_pb2.TakeJobsRequest], context: Context
     ) -> AsyncIterator[records_pb2.TakeJobsResponse]:

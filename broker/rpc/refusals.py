@@ -8,7 +8,7 @@ themselves.
 from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, override
 
 import grpc
 import grpc.aio
@@ -35,6 +35,7 @@ class RefusalExplainer(grpc.aio.ServerInterceptor):
     def __init__(self) -> None:
         self._handlers: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
 
+    @override
     async def intercept_service(
         self,
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],

@@ -5,7 +5,7 @@ and manage records that were set aside (rule 36). Set-aside folders belong to th
 topic, so those calls need a permission on both.
 """
 
-from typing import Final
+from typing import Final, override
 
 from ...cluster.security.acls import Operation, ResourceType
 from ...proto import broker_pb2
@@ -28,6 +28,7 @@ _POSITION_MAX: Final = 2**40
 class ReplicaCalls(AdminCalls):
     """A part of `service.BrokerService`."""
 
+    @override
     async def ListSetAside(
         self, _: broker_pb2.ListSetAsideRequest, context: Context
     ) -> broker_pb2.ListSetAsideResponse:
@@ -50,6 +51,7 @@ class ReplicaCalls(AdminCalls):
             )
         return response
 
+    @override
     async def ReadSetAside(
         self, request: broker_pb2.ReadSetAsideRequest, context: Context
     ) -> broker_pb2.ReadSetAsideResponse:
@@ -64,6 +66,7 @@ class ReplicaCalls(AdminCalls):
         following = NONE_ID if chunk.next_segment is None else chunk.next_segment
         return broker_pb2.ReadSetAsideResponse(segment=chunk.segment, data=chunk.data, next_segment=following)
 
+    @override
     async def DropSetAside(
         self, request: broker_pb2.DropSetAsideRequest, context: Context
     ) -> broker_pb2.DropSetAsideResponse:
@@ -92,6 +95,7 @@ class ReplicaCalls(AdminCalls):
             await abort(context, error, client.permissions.needs(operation, ResourceType.TOPIC, reference.topic))
         return TopicPartition(reference.topic, reference.partition)
 
+    @override
     async def DeleteRecords(self, request: DeleteRecordsRequest, context: Context) -> DeleteRecordsResponse:
         """Answers each partition separately. Needs Delete on the topic."""
         await check_count(context, request.partitions, NAMES_PER_REQUEST_MAX, "partitions")
@@ -111,6 +115,7 @@ class ReplicaCalls(AdminCalls):
             )
         return response
 
+    @override
     async def DigestReplica(self, request: DigestReplicaRequest, context: Context) -> DigestReplicaResponse:
         """Returns digests of a replica.
 
@@ -128,6 +133,7 @@ class ReplicaCalls(AdminCalls):
             throttle.pause_for_fetched(response.read_bytes)
         return response
 
+    @override
     async def GiveUpDamaged(self, request: GiveUpDamagedRequest, context: Context) -> GiveUpDamagedResponse:
         """Gives up damaged records. Needs Delete on the topic, like DeleteRecords."""
         client = self._parts.seen_by(context)

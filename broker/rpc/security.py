@@ -2,7 +2,7 @@
 
 from ipaddress import ip_address
 from itertools import product
-from typing import Final
+from typing import Final, override
 
 from ...cluster.security.acls import AccessControlFilter, Operation, ResourceType, normal_host
 from ...cluster.security.quotas import entity_parts
@@ -31,6 +31,7 @@ class SecurityCalls(AdminCalls):
     AlterClientQuotas = passed_on("alter_client_quotas", broker_pb2.AlterClientQuotasResponse)
     ImportScramCredentials = passed_on("alter_scram_credentials", broker_pb2.AlterUserScramCredentialsResponse)
 
+    @override
     async def DescribeAcls(
         self, request: broker_pb2.DescribeAclsRequest, context: Context
     ) -> broker_pb2.DescribeAclsResponse:
@@ -46,6 +47,7 @@ class SecurityCalls(AdminCalls):
         entries = self._image().access_rules.matching(wanted)
         return broker_pb2.DescribeAclsResponse(entries=[entry.to_message() for entry in entries])
 
+    @override
     async def DescribeUserScramCredentials(
         self, _: broker_pb2.DescribeUserScramCredentialsRequest, context: Context
     ) -> broker_pb2.DescribeUserScramCredentialsResponse:
@@ -60,12 +62,14 @@ class SecurityCalls(AdminCalls):
             ]
         )
 
+    @override
     async def ReplaceSecret(
         self, request: broker_pb2.ReplaceSecretRequest, context: Context
     ) -> broker_pb2.ReplaceSecretResponse:
         await self._submit(Command(replace_secret=ReplaceSecretCommand()), request, context)
         return broker_pb2.ReplaceSecretResponse()
 
+    @override
     async def ExportScramCredentials(
         self, request: broker_pb2.ExportScramCredentialsRequest, context: Context
     ) -> broker_pb2.ExportScramCredentialsResponse:
@@ -91,6 +95,7 @@ class SecurityCalls(AdminCalls):
             credentials=[credential.to_message() for credential in exported]
         )
 
+    @override
     async def DescribeClientQuotas(
         self, _: broker_pb2.DescribeClientQuotasRequest, context: Context
     ) -> broker_pb2.DescribeClientQuotasResponse:
@@ -104,6 +109,7 @@ class SecurityCalls(AdminCalls):
             ]
         )
 
+    @override
     async def AlterUserScramCredentials(
         self, request: broker_pb2.AlterUserScramCredentialsRequest, context: Context
     ) -> broker_pb2.AlterUserScramCredentialsResponse:
@@ -122,6 +128,7 @@ class SecurityCalls(AdminCalls):
         response = await self._submit(Command(alter_scram_credentials=command), request, context)
         return broker_pb2.AlterUserScramCredentialsResponse(result=response.alter_scram_credentials)
 
+    @override
     async def DescribeRights(self, request: DescribeRightsRequest, context: Context) -> DescribeRightsResponse:
         """Lets a program such as the schema registry apply the cluster's ACLs to its own clients."""
         caller = self._parts.seen_by(context)

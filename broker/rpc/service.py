@@ -10,7 +10,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import Final
+from typing import Final, override
 
 from ...base.background import start_awaited
 from ...cluster.security.acls import Operation, ResourceType
@@ -195,6 +195,7 @@ class BrokerService(
         """Returns how many entries the requests of a call may have. See `entry_guard.py`."""
         return self._parts.seen_by(context).entries_max()
 
+    @override
     async def Login(self, request: broker_pb2.LoginRequest, context: Context) -> broker_pb2.LoginResponse:
         logins = self._parts.logins
         if logins is None:
@@ -203,6 +204,7 @@ class BrokerService(
 
     # --- produce ---------------------------------------------------------------------------------------------
 
+    @override
     async def Produce(self, request: broker_pb2.ProduceRequest, context: Context) -> broker_pb2.ProduceResponse:
         error = self._validate_request(request)
         if request.is_incomplete:
@@ -215,6 +217,7 @@ class BrokerService(
             await admission
         return self._produce_response(client, request, await self._appender_for(client, context)(request))
 
+    @override
     async def ProduceStream(
         self, requests: AsyncIterator[broker_pb2.ProduceRequest], context: Context
     ) -> AsyncIterator[broker_pb2.ProduceResponse]:
@@ -368,6 +371,7 @@ class BrokerService(
 
     # --- fetch and offsets -----------------------------------------------------------------------------------
 
+    @override
     async def Fetch(self, request: broker_pb2.FetchRequest, context: Context) -> broker_pb2.FetchResponse:
         if len(request.partitions) > PARTITIONS_PER_REQUEST_MAX:
             await abort(
@@ -378,6 +382,7 @@ class BrokerService(
         unless_revoked = self._revocation_check(context)
         return unless_revoked(await self._fetch(client, peer, request, partial(self.hold_response, context, peer)))
 
+    @override
     async def FetchStream(
         self, requests: AsyncIterator[broker_pb2.FetchRequest], context: Context
     ) -> AsyncIterator[broker_pb2.FetchResponse]:
@@ -500,6 +505,7 @@ class BrokerService(
         for producer_id, first_offset in outcome.aborted_transactions or ():
             result.aborted_transactions.add(producer_id=producer_id, first_offset=first_offset)
 
+    @override
     async def ListOffsets(
         self, request: broker_pb2.ListOffsetsRequest, context: Context
     ) -> broker_pb2.ListOffsetsResponse:
@@ -559,6 +565,7 @@ class BrokerService(
 
     # --- metadata --------------------------------------------------------------------------------------------
 
+    @override
     async def GetMetadata(self, request: broker_pb2.MetadataRequest, context: Context) -> broker_pb2.MetadataResponse:
         response = await self._visible_metadata(request, context)
         response.has_restores = self._parts.groups.epoch_floor.newest_restore_ms() > 0

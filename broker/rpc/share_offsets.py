@@ -1,5 +1,7 @@
 """The calls of the gRPC service Broker for the offsets of share groups. The rules are in `groups/share/`."""
 
+from typing import override
+
 from ...proto import share_offsets_pb2 as pb
 from ...proto.command_pb2 import PartitionOutcome
 from ...proto.errors import ErrorCode
@@ -12,6 +14,7 @@ from .groups import OFFSETS_PER_REQUEST_MAX, GroupCalls
 class ShareOffsetCalls(GroupCalls):
     """A part of `service.BrokerService`."""
 
+    @override
     async def DescribeShareGroupOffsets(
         self, request: pb.DescribeShareGroupOffsetsRequest, context: Context
     ) -> pb.DescribeShareGroupOffsetsResponse:
@@ -31,6 +34,7 @@ class ShareOffsetCalls(GroupCalls):
             ],
         )
 
+    @override
     async def AlterShareGroupOffsets(
         self, request: pb.AlterShareGroupOffsetsRequest, context: Context
     ) -> pb.AlterShareGroupOffsetsResponse:
@@ -54,6 +58,7 @@ class ShareOffsetCalls(GroupCalls):
             ],
         )
 
+    @override
     async def DeleteShareGroupOffsets(
         self, request: pb.DeleteShareGroupOffsetsRequest, context: Context
     ) -> pb.DeleteShareGroupOffsetsResponse:

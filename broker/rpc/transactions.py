@@ -5,7 +5,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from typing import Final
+from typing import Final, override
 
 from ...base.background import start_awaited
 from ...cluster.security.acls import Operation
@@ -56,6 +56,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- producers -------------------------------------------------------------------------------------------
 
+    @override
     async def InitProducerId(
         self, request: broker_pb2.InitProducerIdRequest, context: Context
     ) -> broker_pb2.InitProducerIdResponse:
@@ -74,6 +75,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             client.watch.got_producer_id()
         return broker_pb2.InitProducerIdResponse(producer_id=producer_id, producer_epoch=producer_epoch)
 
+    @override
     async def EndTransaction(
         self, request: broker_pb2.EndTransactionRequest, context: Context
     ) -> broker_pb2.EndTransactionResponse:
@@ -93,6 +95,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             producer_epoch=result.producer_epoch,
         )
 
+    @override
     async def HoldProducerSession(
         self, heartbeats: AsyncIterator[broker_pb2.ProducerHeartbeat], context: Context
     ) -> broker_pb2.ProducerSessionResponse:
@@ -117,6 +120,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
 
     # --- operators -------------------------------------------------------------------------------------------
 
+    @override
     async def ListTransactions(
         self, request: broker_pb2.ListTransactionsRequest, context: Context
     ) -> broker_pb2.ListTransactionsResponse:
@@ -145,6 +149,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             await time_slice.pause()
         return response
 
+    @override
     async def DescribeTransactions(
         self, request: broker_pb2.DescribeTransactionsRequest, context: Context
     ) -> broker_pb2.DescribeTransactionsResponse:
@@ -158,6 +163,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             await time_slice.pause()
         return response
 
+    @override
     async def DescribeProducers(
         self, request: broker_pb2.DescribeProducersRequest, context: Context
     ) -> broker_pb2.DescribeProducersResponse:
@@ -182,6 +188,7 @@ class TransactionCalls(broker_pb2_grpc.BrokerServicer):
             await time_slice.pause()
         return response
 
+    @override
     async def AbortTransaction(
         self, request: broker_pb2.AbortTransactionRequest, context: Context
     ) -> broker_pb2.AbortTransactionResponse:

@@ -9,7 +9,7 @@
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from crc32c import crc32c
 
@@ -69,6 +69,7 @@ class Cuts(LeaderCuts):
         self._bucket = bucket
         self._uploaders = uploaders
 
+    @override
     async def _use_cut(self, cut: Cut, request: RoundRequest) -> RoundResponse:
         if request.step == RoundRequest.LIST_TIES:
             return await self._list_ties(cut, request)

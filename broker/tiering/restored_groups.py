@@ -7,7 +7,7 @@ end of a partition are lowered to it.
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, override
 
 from ...cluster.image import MetadataImage
 from ...proto.identifiers import Offset
@@ -41,6 +41,7 @@ class RestoredGroups(TransactionalReplay):
         self._last: dict[bytes, LogRecord] = {}
         self._waiting: WaitingCommits[bytes, TransactionalRecord] = WaitingCommits()
 
+    @override
     def replay(self, record: LogRecord) -> None:
         if isinstance(record, TransactionalRecord):
             self._waiting.add(record.producer_id, record.key, record.offset, record)
@@ -48,6 +49,7 @@ class RestoredGroups(TransactionalReplay):
             self._waiting.drop(record.key)
             self._last[record.key] = record
 
+    @override
     def end_transaction(self, marker: TransactionMarker) -> None:
         self._last.update(self._waiting.end(marker.producer_id, commits=marker.commits))
 

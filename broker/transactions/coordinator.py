@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Final
+from typing import Final, override
 
 from ...base.clock import Clock
 from ...cluster.deleting_settings import TRANSACTIONAL_ID_EXPIRATION
@@ -151,6 +151,7 @@ class TransactionCoordinator(Coordinator["TransactionShard"]):
         """Starts the task that fetches new producer ids in advance."""
         self._run_in_background(self._supply.run, name="producer-id-supply")
 
+    @override
     def _new_shard(self, log: StateLog, topic_id: TopicId) -> TransactionShard:
         partition = self._image.topics[TRANSACTIONS_TOPIC].partitions[log.partition]
         return TransactionShard(log, topic_id, self._context, partition.lossy_leader_epoch)

@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import override
 
 from ...proto.kafka_types import WireError
 from ..coordination.replay import LogRecord, Replay
@@ -30,15 +31,18 @@ class TransactionReplay(Replay):
         self._skipped_count = 0
         self.found: dict[str, TransactionMetadata] = {}
 
+    @override
     def __str__(self) -> str:
         return f"skipped={self._skipped_count}"
 
+    @override
     def replay(self, record: LogRecord) -> None:
         if record.value is None:
             self._last.pop(record.key, None)
         else:
             self._last[record.key] = record
 
+    @override
     def finish(self) -> Iterator[None]:
         for record in self._last.values():
             try:

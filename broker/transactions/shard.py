@@ -6,7 +6,7 @@ The base class (`coordination/shard.py`) loads and writes them, and runs their t
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicId
@@ -45,9 +45,11 @@ class TransactionShard(Shard[Transaction]):
         self._deliveries: dict[str, MarkerDelivery] = {}  # by transactional id
         self.committing: dict[str, Transaction] = {}  # it may have some that have ended since
 
+    @override
     def new_replay(self) -> TransactionReplay:
         return TransactionReplay(str(self), self._lossy_epoch)
 
+    @override
     def take_over(self, replay: TransactionReplay) -> Iterator[None]:
         """Adds the loaded transactions to the shard.
 
@@ -78,11 +80,13 @@ class TransactionShard(Shard[Transaction]):
         now_ms = self.clock.monotonic_ms()
         return self.add(transactional_id, Transaction(transactional_id, self.context.transactions, now_ms), user)
 
+    @override
     def add(self, key: str, machine: Transaction, user: str = "") -> TransactionEntry:
         if machine.is_committing:
             self.committing[key] = machine
         return super().add(key, machine, user)
 
+    @override
     def decided(self, entry: TransactionEntry) -> None:
         if not self.holds(entry):
             return
@@ -96,6 +100,7 @@ class TransactionShard(Shard[Transaction]):
             self._tell_added(entry)
             self._send_markers(entry)
 
+    @override
     def remove(self, entry: TransactionEntry) -> None:
         if self.holds(entry):
             delivery = self._deliveries.pop(entry.key, None)

@@ -16,7 +16,7 @@ records of a key were sent.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, override
 
 from ...proto.errors import CorruptRecordError
 from ...proto.records.batch import RecordBatchHeader, batches
@@ -46,6 +46,7 @@ class Breach:
     kind: BreachKind
     detail: str
 
+    @override
     def __str__(self) -> str:
         return f"{self.kind}: {self.detail}"
 

@@ -12,7 +12,7 @@ from array import array
 from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...client import Consumer, ConsumerRebalanceListener, DeliveryFuture, Producer, RecordMetadata
 from ...client.producer import mark_internal
@@ -224,6 +224,7 @@ class _ResumeAfterSeen(ConsumerRebalanceListener):
         self._consumer = consumer
         self._seen = seen
 
+    @override
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
         for partition in assigned:
             if seen := self._seen[partition.partition]:

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from textwrap import wrap
-from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO
+from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO, override
 
 import typer
 
@@ -88,6 +88,7 @@ _KEPT_SPACE = "\N{NO-BREAK SPACE}"
 class SayOnStderr(logging.Handler):
     """Prints the messages of a logger like the command's own."""
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         say(Lines(self.format(record)), sys.stderr)
 

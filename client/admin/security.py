@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from ...proto import broker_pb2 as pb
 from ...proto import command_pb2 as cmd
@@ -44,6 +44,7 @@ class StoredCredential:
     stored_key: bytes
     server_key: bytes
 
+    @override
     def __repr__(self) -> str:
         return f"StoredCredential({self.user!r}, {self.mechanism!r})"
 

@@ -8,7 +8,7 @@ every supported Python has the fix, as 3.15 does.
 import _thread
 import sys
 import threading
-from typing import Any, cast
+from typing import Any, cast, override
 
 
 def interrupt_safe[AnyLock: "threading.Lock | threading.RLock"](lock: AnyLock) -> AnyLock:
@@ -23,6 +23,7 @@ def interrupt_safe[AnyLock: "threading.Lock | threading.RLock"](lock: AnyLock) -
 class _InterruptSafeRLock(_thread.RLock):  # type: ignore[misc]  # only its type hints say that it is final
     __slots__ = ()
 
+    @override
     def __enter__(self) -> None:  # type: ignore[override]
         for _ in iter(self.acquire, False):  # see `_InterruptSafeLock`
             return

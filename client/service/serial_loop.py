@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import takewhile
+from typing import override
 
 from ...proto.errors import KafkaError, WakeupError
 from ..consume.consumer_core import ConsumerCore
@@ -42,6 +43,7 @@ class SerialLoop(ServiceLoop):
         self._handled_count = 0  # how many of the backlog's waiting records the next commit covers
         self._dead_letters_in_a_row = 0
 
+    @override
     def _work(self) -> Steps:
         while not self._must_stop and not self._has_reached_end():
             try:
@@ -56,6 +58,7 @@ class SerialLoop(ServiceLoop):
                 yield from self._pause_until(self._clock.monotonic_ms() + pause_ms)
             self._commits.rewind()
 
+    @override
     async def _commit_after_interruption(self) -> None:
         if self._handled_count and not self._is_transactional:
             await self._commit(has_failed=False)

@@ -11,7 +11,7 @@ import math
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final
+from typing import Final, override
 
 from ...proto.errors import KafkaError, WakeupError
 from ...transport.cancellation import end_tasks
@@ -90,6 +90,7 @@ class WindowLoop(ServiceLoop):
         self._drain: _Drain | None = None
         self._was_interrupted = False
 
+    @override
     def _work(self) -> Steps:
         yield OnLoop(self._slide)
 
@@ -114,6 +115,7 @@ class WindowLoop(ServiceLoop):
         if self._calls.error is not None:
             raise self._calls.error
 
+    @override
     async def _commit_after_interruption(self) -> None:
         if not self._was_interrupted:
             return
@@ -124,6 +126,7 @@ class WindowLoop(ServiceLoop):
             await self._committer.commit(entries, self._reader.offsets_after(entries))
 
     @property
+    @override
     def _must_stop(self) -> bool:
         return super()._must_stop or self._calls.error is not None
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, Final, Generic, NoReturn, Self
+from typing import Any, Final, Generic, NoReturn, Self, override
 
 from ...proto import records_pb2 as pb
 from ...proto.delays import delay_seconds
@@ -153,9 +153,11 @@ class Job(Generic[V_co, K_co]):  # noqa: UP046 - a type parameter cannot be decl
     ) -> bool:
         return self.__exit__(exc_type, exc, traceback)
 
+    @override
     def __repr__(self) -> str:
         return f"<Job {self._delivery}, attempt {self.delivery_count}>"
 
+    @override
     def __reduce__(self) -> NoReturn:
         raise TypeError("a Job cannot be copied or sent to another process; pass job.value, and wait in `with job:`")
 

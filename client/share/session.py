@@ -10,6 +10,7 @@ if the broker reports the end of its lock, its stream cannot be resumed, or its 
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import override
 
 from ...proto import records_pb2 as pb
 from ...proto.dead_letter_headers import dead_letter_reason
@@ -33,6 +34,7 @@ class Delivery:
     lost: KafkaError | None = None  # the first sign that another member may get it
     on_done: list[Callable[[], object]] = field(default_factory=list)  # for the caller; never called here
 
+    @override
     def __str__(self) -> str:
         record = self.job.record
         return f"{record.topic}-{record.partition}@{record.offset}"

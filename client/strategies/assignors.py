@@ -9,7 +9,7 @@ group can change from one to the other while it is running.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import ClassVar, override
 
 from ...proto.consumer_protocol import ConsumerProtocolSubscription
 from ...proto.identifiers import TopicPartition
@@ -90,6 +90,7 @@ class RangePartitionAssignor(Assignor):
 
     name = "range"
 
+    @override
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
@@ -117,6 +118,7 @@ class RoundRobinPartitionAssignor(Assignor):
 
     name = "roundrobin"
 
+    @override
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:

@@ -16,7 +16,7 @@ import struct
 from collections import deque
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from ...proto.consumer_protocol import (
     ConsumerProtocolError,
@@ -54,17 +54,20 @@ class StickyPartitionAssignor(Assignor):
         self._partitions: Sequence[TopicPartition] | None = None
         self._generation_id = _NO_GENERATION
 
+    @override
     def user_data(self, topics: Sequence[str]) -> bytes | None:
         """Returns the member's last assignment and its generation, as version 1 of Kafka's StickyAssignorUserData."""
         if self._partitions is None:
             return None
         return encode_topic_partitions(self._partitions) + _INT32.pack(self._generation_id)
 
+    @override
     def on_assignment(self, partitions: Sequence[TopicPartition], generation_id: int) -> None:
         """Remembers the assignment for the next `user_data`."""
         self._partitions = tuple(partitions)
         self._generation_id = generation_id
 
+    @override
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
@@ -104,10 +107,12 @@ class CooperativeStickyAssignor(StickyPartitionAssignor):
     name = "cooperative-sticky"
     supports_cooperative = True
 
+    @override
     def user_data(self, topics: Sequence[str]) -> bytes | None:
         """Returns the generation, for group leaders that do not know the newer way to report it."""
         return _INT32.pack(self._generation_id)
 
+    @override
     def assign(
         self, partition_counts: PartitionCounts, members: Sequence[AssignableMember]
     ) -> dict[str, list[TopicPartition]]:
@@ -122,6 +127,7 @@ class CooperativeStickyAssignor(StickyPartitionAssignor):
             for member_id, partitions in assignment.items()
         }
 
+    @override
     def _claim(self, subscription: ConsumerProtocolSubscription) -> Claim:
         if subscription.generation_id is not None:
             return subscription.owned_partitions, subscription.generation_id

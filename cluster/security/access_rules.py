@@ -7,7 +7,7 @@ resource at all, the default decides. Super users are not looked at here (`autho
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Final
+from typing import Final, override
 
 from .acls import (
     ANYTHING,
@@ -65,12 +65,15 @@ class AccessRules:
     def __init__(self, entries: Iterable[AccessControlEntry] = ()) -> None:
         self.entries: Final = tuple(entries)
 
+    @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, AccessRules) and self.entries == other.entries
 
+    @override
     def __hash__(self) -> int:
         return hash(self.entries)
 
+    @override
     def __repr__(self) -> str:
         return f"AccessRules({list(map(str, self.entries))})"
 

@@ -9,7 +9,7 @@ import hashlib
 import hmac
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Final
+from typing import Final, override
 
 from ...proto import security_pb2
 
@@ -50,6 +50,7 @@ class ScramCredential:
     server_key: bytes
     iterations: int
 
+    @override
     def __repr__(self) -> str:
         return f"ScramCredential({self.user!r}, {self.mechanism.sasl_name})"  # nothing that helps to guess a password
 

@@ -8,7 +8,7 @@ restored from a snapshot forgets the same responses at the same time as the othe
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 from .limits import RESPONSES_BYTES_MAX, RESPONSES_MAX
 
@@ -38,9 +38,11 @@ class RememberedResponses:
         for piece in self.pieces:
             yield from piece.items()
 
+    @override
     def __eq__(self, other: object) -> bool:
         return isinstance(other, RememberedResponses) and list(self) == list(other)
 
+    @override
     def __hash__(self) -> int:
         return hash((self.count, self.size_bytes))
 

@@ -9,7 +9,7 @@ Incoming messages enter through `receive` (messages.py); outgoing ones wait in `
 
 from collections.abc import Callable, Mapping
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...proto.identifiers import NodeId
 from ...proto.raft_pb2 import RaftMessage, RequestVote, TimeoutNow
@@ -317,6 +317,7 @@ class HardenedRaft(RaftMessages):
         low, high = self._config.campaign_timeout_ms_min, self._config.campaign_timeout_ms_max
         return (low + (high - low) * self._random.random()) / 1000
 
+    @override
     def _set_state(self, state: int) -> None:
         led = self.raft_state == LEADER
         self.raft_state = state

@@ -12,7 +12,7 @@ import logging
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import overload
+from typing import overload, override
 
 from ...base.invariant import invariant
 from ...node.process.file_system import is_out_of_space
@@ -250,6 +250,7 @@ class Journal(LibraryJournal):
     def __len__(self) -> int:
         return len(self._entries)
 
+    @override
     def close(self) -> None:
         """Notes how far the file is synced, and closes it."""
         try:

@@ -7,7 +7,7 @@ version of it, and tests/unit/controller/raft/test_library_names.py fails if ano
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from operator import attrgetter
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...proto.identifiers import NodeId
 
@@ -66,6 +66,7 @@ class LibraryNames:
     _pass_on: Callable[[Any, dict[str, Any]], None] = _alias("_SyncObj__onMessageReceived")
     _socket_poller: Any = _alias("_poller")
 
+    @override
     def __dir__(self) -> list[str]:
         """Hides the aliases: the library reads every name while it starts, before all its attributes exist."""
         return [name for name in super().__dir__() if name not in vars(LibraryNames)]

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Literal, Protocol
+from typing import Any, Final, Literal, Protocol, override
 
 import grpc
 from grpc import aio
@@ -136,6 +136,7 @@ class GrpcRaftTransport(RaftServicer):
         peer = self._peers.get(node_id)
         return peer is not None and peer.connected
 
+    @override
     async def Exchange(
         self, request_iterator: AsyncIterator[RaftMessage], context: aio.ServicerContext[RaftMessage, RaftStreamEnd]
     ) -> RaftStreamEnd:

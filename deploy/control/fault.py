@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable
 from types import TracebackType
-from typing import Final, Self
+from typing import Final, Self, override
 
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenRequest
@@ -58,6 +58,7 @@ class Fault:
         self.id = fault_id
         self.rule = rule
 
+    @override
     def __repr__(self) -> str:
         return self.rule.as_code()
 

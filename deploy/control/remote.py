@@ -5,7 +5,7 @@ import inspect
 import socket
 from annotationlib import Format
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenRequest
@@ -37,12 +37,15 @@ class RemoteControl(ControlServer):
         self.path = command_socket(layout)
         self._folder_option = folder_option
 
+    @override
     def start(self) -> None:
         """Does nothing: `klamm up` starts the process."""
 
+    @override
     def close(self) -> None:
         """Does nothing: each call has a connection of its own."""
 
+    @override
     def subscribe(self, on_request: Callable[[SeenRequest], None]) -> Callable[[], None]:
         """Refuses, because a server in another process cannot call back.
 
@@ -50,6 +53,7 @@ class RemoteControl(ControlServer):
         """
         raise ClusterStateError("the control server is in another process, which cannot call back; use follow()")
 
+    @override
     def call(
         self,
         command: str,

@@ -16,7 +16,7 @@ import itertools
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 import javaproperties
 
@@ -274,6 +274,7 @@ class _Listener(NamedTuple):
     host: str
     port: str
 
+    @override
     def __str__(self) -> str:
         return f"{self.name}://{self.host}:{self.port}"
 

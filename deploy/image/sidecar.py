@@ -13,7 +13,7 @@ import signal
 import sys
 from pathlib import Path
 from socketserver import StreamRequestHandler, UnixStreamServer
-from typing import Final
+from typing import Final, override
 
 from .certificate_files import copy_certificates
 from .kubernetes_api import KubernetesObject
@@ -115,6 +115,7 @@ class _Handler(StreamRequestHandler):
     server: SidecarServer
     timeout = _COPY_INTERVAL_S
 
+    @override
     def handle(self) -> None:
         request = self.rfile.readline(_REQUEST_BYTES_MAX).decode().strip()
         self.wfile.write(self.server.record.respond(request).encode())

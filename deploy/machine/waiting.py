@@ -11,7 +11,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, Final, cast
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast, override
 
 from .errors import WaitTimeoutError
 from .polling import monotonic, pause_after, poll
@@ -202,11 +202,13 @@ class ConditionWait[T](_Wait[T]):
 
     _NAME = "wait_until"
 
+    @override
     def _note_failure(self, failure: AssertionError) -> None:
         __tracebackhide__ = True
         failure.add_note("`wait_until` ends at a failed assertion. To wait until assertions hold, use `eventually`.")
         raise failure
 
+    @override
     def _is_over(self) -> bool:
         return bool(self._result)
 
@@ -216,6 +218,7 @@ class AssertionWait[T](_Wait[T]):
 
     _NAME = "eventually"
 
+    @override
     def _is_over(self) -> bool:
         # Otherwise `eventually(lambda: a == b)` or `eventually(topic.records)` would pass without checking anything.
         if self._failure is None and self._result is not None and not self._result:

@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from ...broker.server import BrokerServer, ServingAt
 from ...cluster.security.scram_credential import ScramCredential
@@ -46,6 +46,7 @@ class NodeServingAt(NamedTuple):
     controller: Address
     broker: ServingAt
 
+    @override
     def __str__(self) -> str:
         return f"{self.broker} controller={self.controller}"
 

@@ -7,6 +7,7 @@ to a healthy broker too, so the safety of acknowledged records never depends on 
 
 import asyncio
 from collections.abc import Callable
+from typing import override
 
 from ...cluster.broker import Endpoint
 from ...transport.node_network import NodeNetwork
@@ -45,5 +46,6 @@ class _Connection(asyncio.Protocol):
     def __init__(self) -> None:
         self.ended = asyncio.Event()
 
+    @override
     def connection_lost(self, exc: Exception | None) -> None:
         self.ended.set()

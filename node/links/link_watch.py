@@ -8,6 +8,7 @@ knows of, so the reports get around a broken link without an active controller, 
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from typing import override
 
 import grpc
 import grpc.aio
@@ -66,6 +67,7 @@ class LinkWatch(LinksServicer):
         """Returns this node's report, and the recent ones of other nodes."""
         return self._table.reports(self._clock.monotonic_ms())
 
+    @override
     async def Probe(
         self, request: ProbeRequest, context: grpc.aio.ServicerContext[ProbeRequest, ProbeResponse]
     ) -> ProbeResponse:

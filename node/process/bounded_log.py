@@ -3,7 +3,7 @@
 import logging
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 
 LINES_MAX: Final = 100
 """Lines of one log in one interval."""
@@ -56,6 +56,7 @@ class BoundedRecords(logging.Filter):
         self._ends_at = float("-inf")
         self._records = 0
 
+    @override
     def filter(self, record: logging.LogRecord) -> bool:
         if record.name != self._library:
             return True

@@ -7,7 +7,7 @@ creates a task for each call.
 import asyncio
 from collections.abc import Coroutine, Generator
 from contextlib import suppress
-from typing import Any
+from typing import Any, override
 
 
 def start_eagerly[T](work: Coroutine[Any, Any, T]) -> T | Started[T]:
@@ -36,6 +36,7 @@ class Started[T](Coroutine[Any, Any, T]):
         if awaited is not None:
             awaited._asyncio_future_blocking = False  # as a task does; until then, nobody else could await it
 
+    @override
     def send(self, value: Any) -> Any:
         if not self._has_task:
             self._has_task = True
@@ -44,18 +45,21 @@ class Started[T](Coroutine[Any, Any, T]):
                 return self._awaited
         return self._work.send(value)
 
+    @override
     def throw(self, error: Any, *_: Any) -> Any:  # tasks pass only the exception
         if not self._has_task and self._awaited is not None:
             self._awaited.cancel()  # as a task does with the future that it waits for
         self._has_task = True
         return self._work.throw(error)
 
+    @override
     def close(self) -> None:
         if not self._has_task:
             with suppress(asyncio.CancelledError, StopIteration):
                 self.throw(asyncio.CancelledError())
         self._work.close()
 
+    @override
     def __await__(self) -> Generator[Any, Any, T]:
         return self  # type: ignore[return-value]  # it has the methods of a generator
 

@@ -8,6 +8,7 @@ import io
 import logging
 import os
 import sys
+from typing import override
 
 from ...base.escaping import printable
 from ...base.log_rotation import stderr_handler
@@ -106,6 +107,7 @@ class LineFormatter(logging.Formatter):
         """Creates the formatter. `node` is "broker-1" or the like."""
         super().__init__(f"%(asctime)s %(levelname)s node={node} %(name)s %(message)s")
 
+    @override
     def formatMessage(self, record: logging.LogRecord) -> str:
         length = len(record.message)
         if length > _MESSAGE_LENGTH_MAX:
@@ -117,5 +119,6 @@ class LineFormatter(logging.Formatter):
 class JournalFormatter(LineFormatter):
     """Adds each line's priority for systemd's journal, so that `journalctl -p warning` finds the warnings."""
 
+    @override
     def format(self, record: logging.LogRecord) -> str:
         return _with_priority(super().format(record), record.levelno)

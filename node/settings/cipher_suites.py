@@ -6,7 +6,7 @@ Python cannot tell OpenSSL which suites of TLS 1.3 to offer. So the suite is che
 import re
 import ssl
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, override
 
 _PREFERRED: Final = "TLS_AES_256_GCM_SHA384"
 """OpenSSL chooses it if the client has it, as nearly all do. It is the strongest, and is always accepted."""
@@ -75,6 +75,7 @@ class CipherSuites:
 
 def _refusing(refused: frozenset[str]) -> type[ssl.SSLObject]:
     class Refusing(ssl.SSLObject):
+        @override
         def do_handshake(self) -> None:
             super().do_handshake()
             suite = self.cipher()

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 from ...proto.errors import KafkaConfigurationError
 from .config_errors import AlreadyReportedError, ConfigErrors
@@ -51,6 +51,7 @@ class Address(NamedTuple):
         """True if only this machine can reach it."""
         return _LOOPBACK.fullmatch(self.host) is not None
 
+    @override
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, override
 
 from ...base.wording import count_of
 
@@ -33,6 +33,7 @@ class Finding:
     others: tuple[int, ...] = ()  # the replicas that they differ from
     reason: str = ""
 
+    @override
     def __str__(self) -> str:
         last = (self.end_offset or 0) - 1
         offsets = f"offset {last}" if self.first_offset == last else f"offsets {self.first_offset} to {last}"

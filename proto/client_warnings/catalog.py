@@ -7,7 +7,7 @@ docs/testing/client-warnings.md describes each one. The test kit finds all kinds
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 from ...base.spelling import did_you_mean
 from ..errors import ErrorCode
@@ -221,6 +221,7 @@ class ClientWarning:
     group: str | None = None
     """The group that the warning is about, if any."""
 
+    @override
     def __str__(self) -> str:
         return f"{self.kind}: {self.message} {self.remedy}"
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, Final
+from typing import Any, Final, override
 
 PRIMITIVES: Final = frozenset({"null", "boolean", "int", "long", "float", "double", "bytes", "string"})
 NAMED: Final = frozenset({"record", "enum", "fixed"})
@@ -65,6 +65,7 @@ class Type:
         """How the paths of fields begin in messages, if this is the whole schema."""
         return self.name or "value"
 
+    @override
     def __str__(self) -> str:
         if self.kind == "union":
             return " or ".join(map(str, self.members)) or "an empty union"

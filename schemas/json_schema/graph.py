@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from graphlib import CycleError, TopologicalSorter
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.parse import urljoin
 
 from referencing import Registry, Specification
@@ -63,12 +63,15 @@ class Node(dict[str, Any]):
     defaults: frozenset[str] = frozenset()
     """The properties that have a default."""
 
+    @override
     def __hash__(self) -> int:  # type: ignore[override]
         return id(self)
 
+    @override
     def __eq__(self, other: object) -> bool:
         return self is other
 
+    @override
     def __repr__(self) -> str:
         return f"Node({', '.join(self)})"
 

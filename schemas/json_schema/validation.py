@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterator
 from fractions import Fraction
-from typing import Any
+from typing import Any, override
 
 from jsonschema import Draft202012Validator, ValidationError, validators
 
@@ -143,6 +143,7 @@ class ExactValidation(Validation):
         self._unions = unions
         self._enums: dict[Node, set[Hashable]] = {}
 
+    @override
     def _keywords(self) -> dict[str, Any]:
         return super()._keywords() | {"anyOf": self._any_of, "oneOf": self._one_of, "enum": self._enum}
 

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from ...client.environment import REGISTRY_VARIABLE, registry_in_variable, registry_url_in
 from ...client.network.fixture_guard import FixtureGuard
@@ -102,6 +102,7 @@ class Registry:
         self._guard = FixtureGuard(None if url else self._url)
         self._name = self._client(token=None).name
 
+    @override
     def __repr__(self) -> str:
         return f"<Registry: {self._name}>"
 

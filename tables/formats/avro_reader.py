@@ -5,7 +5,7 @@ makes Arrow arrays of these notes. The checks that Arrow can do for a whole arra
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from librt.strings import BytesWriter, write_i64_le
 
@@ -85,6 +85,7 @@ class Node:
 class Longs(Node):
     """Notes each number."""
 
+    @override
     def read(self, cursor: Cursor) -> None:
         self.count += 1
         write_i64_le(self.notes, cursor.long(self.path))
@@ -93,6 +94,7 @@ class Longs(Node):
 class Spans(Node):
     """Notes the start and the end of each value. If `size` is -1, each value begins with its size."""
 
+    @override
     def read(self, cursor: Cursor) -> None:
         size = cursor.long(self.path) if self.size < 0 else self.size
         if size < 0 or size > cursor.end - cursor.position:
@@ -106,6 +108,7 @@ class Spans(Node):
 class Branches(Node):
     """Notes which branch of a union each value has."""
 
+    @override
     def read(self, cursor: Cursor) -> None:
         index = cursor.long(self.path)
         if index < 0 or index >= len(self.children):
@@ -118,6 +121,7 @@ class Branches(Node):
 class Blocks(Node):
     """Notes the number of items up to the end of each array or map. A map's children read a key and a value."""
 
+    @override
     def read(self, cursor: Cursor) -> None:
         while left := cursor.long(self.path):
             if left > cursor.items_left or left < -cursor.items_left:
@@ -145,6 +149,7 @@ class Texts(Node):
         self.rest = b""
         self.rest_start: i64 = 0
 
+    @override
     def read(self, cursor: Cursor) -> None:
         if self.rest_start + len(self.rest) != cursor.end:
             self.rest = cursor.data[cursor.position : cursor.end]

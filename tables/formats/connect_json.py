@@ -7,7 +7,7 @@ import re
 from collections.abc import Callable
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import pyarrow as pa
 
@@ -78,12 +78,15 @@ class ConnectJson(JsonReader):
         super().__init__(self._place.part)
         self.type = self._place.type
 
+    @override
     def _row(self, value: Any) -> Any:
         return converted(value, self._root)
 
+    @override
     def _from_rows(self, rows: list[Any]) -> pa.Array:
         return self._place.convert(array_of(rows, self._root))
 
+    @override
     def _from_fast(self, values: pa.Array) -> pa.Array:
         return self._place.convert(values)
 

@@ -5,7 +5,7 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import reduce
-from typing import Any
+from typing import Any, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -93,6 +93,7 @@ class JsonColumns(JsonReader):
                 self._codec.decode_python(record)  # checks it against the whole schema
         return records
 
+    @override
     def _row(self, value: Any) -> Any:
         if value is None and not self._root.is_nullable:
             raise InvalidRecordError(f"{self._root.path} is null")
@@ -100,10 +101,12 @@ class JsonColumns(JsonReader):
         row = converted(value, self._root, (), extra if self._has_extra else None)
         return row, dump(extra) if extra else None
 
+    @override
     def _from_rows(self, rows: list[Any]) -> pa.Array:
         values = array_of([row for row, _ in rows], self._root)
         return self._with_extras(values, pa.array([extra for _, extra in rows], pa.string()))
 
+    @override
     def _from_fast(self, values: pa.Array) -> pa.Array:
         return self._with_extras(values, pa.nulls(len(values), pa.string()))
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -86,6 +86,7 @@ class PlainJson(JsonReader):
         self.inferred_count = shape.field_count
         self.is_limited = shape.is_limited
 
+    @override
     def _row(self, value: Any) -> Any:
         if not isinstance(value, dict):
             raise InvalidRecordError("$ is not a JSON object")
@@ -95,10 +96,12 @@ class PlainJson(JsonReader):
             raise InvalidRecordError(f"{_first_path(extra, value)} goes into {EXTRA.name}; add that to the columns")
         return row, dump(extra) if extra else None
 
+    @override
     def _from_rows(self, rows: list[Any]) -> pa.Array:
         columns = array_of([row for row, _ in rows], self._exact_root).flatten()
         return self._with_extras(columns, pa.array([extra for _, extra in rows], pa.string()))
 
+    @override
     def _from_fast(self, values: pa.Array) -> pa.Array:
         return self._with_extras(_columns_in(values, self._fields), pa.nulls(len(values), pa.string()))
 

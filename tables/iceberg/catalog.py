@@ -7,7 +7,7 @@ import sys
 import uuid
 import weakref
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, override
 
 from pyiceberg import exceptions
 from pyiceberg.catalog import Catalog
@@ -139,6 +139,7 @@ class DurableFileIO(PyArrowFileIO):  # type: ignore[misc]
 
 
 class _DurableFile(io.FileIO):
+    @override
     def close(self) -> None:
         if not self.closed:
             sync_fully(self.fileno())

@@ -18,7 +18,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import count
-from typing import Any, Final, Unpack
+from typing import Any, Final, Unpack, override
 
 from pyiceberg.catalog import Catalog
 from pyiceberg.exceptions import CommitFailedException
@@ -355,12 +355,14 @@ class Sink(ConsumerRebalanceListener):
                 self._progress.problem = None
                 return
 
+    @override
     def on_partitions_revoked(self, revoked: set[TopicPartition]) -> None:
         self._must_rewind = True
         if self._is_running:
             with suppress(Exception):  # the next step tries again, and deals with the error
                 self._commit()  # before the next owner looks at the table
 
+    @override
     def on_partitions_assigned(self, assigned: set[TopicPartition]) -> None:
         self._must_rewind = True
         if assigned:

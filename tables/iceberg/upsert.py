@@ -6,7 +6,7 @@ A commit adds the new rows, and position deletes for those that they replace. Th
 import logging
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, override
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -164,6 +164,7 @@ class UpsertTable(SinkTable):
             positions.append((task, _live(is_left_behind(facts, replaced), deleted_positions[task.file.file_path])))
         return positions
 
+    @override
     def follow_restore(self) -> None:
         """Also forgets the lost deletes, which would seem to be later than new records with lower offsets."""
         if deleted_keys := self._deleted_keys(False):

@@ -9,7 +9,7 @@ OpenTelemetry is optional and costs time for each task, so nothing here has an e
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from ...client import AsyncProducer, ShareConsumer
 from ..connection import Connection
@@ -25,6 +25,7 @@ type TraceContext = dict[str, str]
 class TracedConnection(Connection):
     """A connection with the spans `send <topic>` and `process <topic>`."""
 
+    @override
     def _producer_class(self) -> type[AsyncProducer[bytes, None]]:
         if not _is_used():
             return AsyncProducer
@@ -32,6 +33,7 @@ class TracedConnection(Connection):
 
         return tracing.AsyncProducer
 
+    @override
     def _consumer_class(self) -> type[ShareConsumer]:
         if not _is_used():
             return ShareConsumer

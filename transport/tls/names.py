@@ -1,7 +1,7 @@
 """The names in a certificate: its subject, written as Apache Kafka writes it, and its alternative names. Pure."""
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, override
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -34,6 +34,7 @@ class CertificateNames:
     ips: tuple[str, ...] = ()
     uris: tuple[str, ...] = ()
 
+    @override
     def __str__(self) -> str:
         return self.subject or ", ".join((*self.dns, *self.ips, *self.uris)) or "a certificate without names"
 

@@ -8,7 +8,7 @@ partition number of the topics that it reads.
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, override
 
 TASKS_MAX: Final = 20_000
 """The limit for one group. Other requests wait while the coordinator assigns them."""
@@ -18,6 +18,7 @@ class TaskId(NamedTuple):
     subtopology_id: str
     partition: int
 
+    @override
     def __str__(self) -> str:
         return f"{self.subtopology_id}_{self.partition}"
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
+from typing import override
 
 from ....proto.errors import ResourceNotFoundError
 from ....proto.identifiers import Offset, TopicIdPartition, TopicPartition
@@ -17,12 +18,15 @@ class AllLogs(Mapping[TopicIdPartition, PartitionLog]):
     def __init__(self, managers: Sequence[LogManager]) -> None:
         self._managers = managers
 
+    @override
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
         return self.manager_of(key).logs[key]
 
+    @override
     def __iter__(self) -> Iterator[TopicIdPartition]:
         return chain.from_iterable(manager.logs for manager in self._managers)
 
+    @override
     def __len__(self) -> int:
         return sum(len(manager.logs) for manager in self._managers)
 

@@ -6,7 +6,7 @@ is offline, it gives up the leadership even if no other replica can take it.
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast, override
 
 from ....proto.command_pb2 import Command, CommandResponse, ReplicaFailedCommand
 from ....proto.errors import ErrorCode
@@ -35,6 +35,7 @@ class MissingReplica(NamedTuple):
     is_lost: bool = False  # its disk is gone, and it must begin with an empty log (rule 46)
     even_if_last: bool = False  # the operator says so
 
+    @override
     def __str__(self) -> str:
         return self.name
 

@@ -7,7 +7,7 @@ stay in the log, not in memory: the next message is built only when the last one
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, override
 
 import grpc.aio
 
@@ -289,6 +289,7 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
         }
         server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, handlers),))
 
+    @override
     async def HighWatermarks(
         self, request: HighWatermarksRequest, _: grpc.aio.ServicerContext[Any, Any]
     ) -> HighWatermarksResponse:
@@ -302,9 +303,11 @@ class ReplicationServicer(replication_pb2_grpc.ReplicationServicer):
             await time_slice.pause()
         return response
 
+    @override
     async def FetchRange(self, request: FetchRangeRequest, _: grpc.aio.ServicerContext[Any, Any]) -> FetchRangeResponse:
         return self._streams.serve_range(request)
 
+    @override
     async def Replicate(  # type: ignore[override]  # the stub knows generators only; grpc.aio serves both forms
         self, request_iterator: object, context: grpc.aio.ServicerContext[Any, Any]
     ) -> None:

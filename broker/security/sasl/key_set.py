@@ -11,7 +11,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Sequence
 from http.client import HTTPException
-from typing import Any, Final
+from typing import Any, Final, override
 from urllib.error import HTTPError, URLError
 
 from ....base.background import start_task
@@ -35,6 +35,7 @@ _WAIT_SECONDS: Final = 1.0
 class _NoRedirect(urllib.request.HTTPRedirectHandler):
     """Another server than that in the file must not be asked."""
 
+    @override
     def redirect_request(self, *_: Any, **__: Any) -> None:
         return None
 

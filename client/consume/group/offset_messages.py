@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from numbers import Integral
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Self, override
 from uuid import UUID
 
 from ....proto import broker_pb2 as pb
@@ -45,6 +45,7 @@ class ConsumedOffset(OffsetAndMetadata):
         consumed.cluster_id = self.cluster_id
         return consumed
 
+    @override
     def __repr__(self) -> str:
         return repr(OffsetAndMetadata(*self))
 

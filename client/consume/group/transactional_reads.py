@@ -7,7 +7,7 @@ that (KAFKA-17582).
 import asyncio
 import weakref
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, override
 
 from ....proto.errors import CommitFailedError, ErrorCode
 from ....proto.identifiers import TopicPartition
@@ -126,8 +126,10 @@ class MemberMetadata(ConsumerGroupMetadata):
         """The consumer, or None if it no longer exists."""
         return None if self._reads is None else self._reads()
 
+    @override
     def __repr__(self) -> str:
         return repr(ConsumerGroupMetadata(*self))
 
+    @override
     def __reduce__(self) -> tuple[Any, ...]:
         return ConsumerGroupMetadata, tuple(self)  # another process does not have the consumer

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
-from typing import Any, Final, get_origin
+from typing import Any, Final, get_origin, override
 from uuid import UUID
 
 import msgspec
@@ -37,12 +37,15 @@ class MsgspecModel(DataModel):
         self.json_schema()  # refuses a class that msgspec does not know, for which every record would be bad
         self.places = places_of(inspect.type_info(self._type), self.name, _shapes_of)
 
+    @override
     def json_schema(self) -> dict[str, Any]:
         return msgspec.json.schema(self._type, schema_hook=_refuse)
 
+    @override
     def to_python(self, value: Any) -> Any:
         return msgspec.to_builtins(value, builtin_types=_KEPT_CLASSES, str_keys=True)
 
+    @override
     def from_python(self, content: Any) -> Any:
         return msgspec.convert(content, self._type, str_keys=True)
 

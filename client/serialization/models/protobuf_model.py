@@ -1,7 +1,7 @@
 """The generated classes of Protobuf messages."""
 
 from operator import methodcaller
-from typing import Any
+from typing import Any, override
 
 from .model import Model
 
@@ -22,5 +22,6 @@ class ProtobufModel(Model):
         self.encode = methodcaller("SerializeToString", deterministic=True)  # equal keys need equal bytes
         self.decode = self.messages[0].FromString
 
+    @override
     def checked_encoder(self) -> Any:
         return self.encode  # a message checks each value when it is set

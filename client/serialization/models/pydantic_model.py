@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable
 from decimal import Decimal
-from typing import Any
+from typing import Any, override
 
 import pydantic
 
@@ -58,6 +58,7 @@ class PydanticModel(DataModel):
         check_tags(self._parse_json(data), self.places[0])
         return value
 
+    @override
     def check_json(self) -> None:
         if self._missing_tag:
             raise TypeError(self._missing_tag)
@@ -67,11 +68,13 @@ class PydanticModel(DataModel):
         # record, and the producer's thread then wakes up between records, which costs more than that.
         return self._serializer.to_json(value, by_alias=True, round_trip=True, warnings=False)
 
+    @override
     def check_writable(self, *, with_json_schema: bool = False) -> None:
         problems = self._survey.losses + (self._survey.schema_mismatches if with_json_schema else [])
         if problems:
             raise TypeError(problems[0])
 
+    @override
     def may_change_values(self) -> bool:
         survey = self._survey
         for model in survey.classes:
@@ -79,6 +82,7 @@ class PydanticModel(DataModel):
                 return True
         return survey.is_doubtful
 
+    @override
     def json_schema(self) -> dict[str, Any]:
         self.check_json()
         try:
@@ -87,10 +91,12 @@ class PydanticModel(DataModel):
         except pydantic.PydanticUserError as error:
             raise TypeError(str(error)) from error
 
+    @override
     def to_python(self, value: Any) -> Any:
         # The Avro schema checks the types. Here, warnings="error" would triple the time.
         return self._serializer.to_python(value, by_alias=True, round_trip=True, warnings=False)
 
+    @override
     def from_python(self, content: Any) -> Any:
         # A strict model would refuse a string for an enum and a list for a tuple, which it accepts in JSON.
         return self._adapter.validator.validate_python(content, strict=False)

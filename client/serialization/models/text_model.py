@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, override
 from uuid import UUID
 
 from .model import DataModel
@@ -25,15 +25,19 @@ class TextModel(DataModel):
             raise ValueError("text must not begin with a zero byte, which announces a schema id")
         return self._class(data.decode())
 
+    @override
     def checked_json_encoder(self) -> Callable[[Any], bytes]:
         return lambda value: json.dumps(str(value) if isinstance(value, UUID) else value).encode()
 
+    @override
     def json_schema(self) -> dict[str, Any]:
         return {"type": "integer" if self._class is int else "string"}
 
+    @override
     def to_python(self, value: Any) -> Any:
         return value
 
+    @override
     def from_python(self, content: Any) -> Any:
         if type(content) is self._class:
             return content

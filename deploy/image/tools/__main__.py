@@ -7,7 +7,7 @@ import re
 import signal
 import sys
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, override
 
 from .... import __version__
 from ....proto.errors import KafkaConfigurationError, KafkaError
@@ -20,6 +20,7 @@ _INTERRUPTED: Final = 128 + signal.SIGINT
 class _KafkasParser(argparse.ArgumentParser):
     """Kafka's tools skip words that are no options. Health checks without a shell pass them `|| exit 1`."""
 
+    @override
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
         given, rest = self.parse_known_args(args, namespace)
         if any(word.startswith("-") for word in rest):

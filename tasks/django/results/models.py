@@ -24,7 +24,7 @@ import uuid
 from collections.abc import Callable, Collection
 from dataclasses import asdict
 from datetime import datetime, timedelta
-from typing import Any, Final, Self
+from typing import Any, Final, Self, override
 
 from django.db import Error as DatabaseError
 from django.db import connections, models, router, transaction
@@ -92,6 +92,7 @@ class StoredResult(models.Model):
         verbose_name = "task"
         default_permissions = ("change", "view")
 
+    @override
     def __str__(self) -> str:
         return f"{self.task} {self.id}"
 
