@@ -15,7 +15,7 @@ from ..node.process.allocator import keep_freed_memory
 from ..node.process.log_format import report_logs_loaded, report_to_starter, report_waiting
 from ..node.process.memory_limit import fit_into_memory_limit
 from ..node.process.memory_scale import MEMORY_SCALE
-from ..node.process.node_main import FAILED, NEEDS_A_HUMAN, Config, argument_parser, run_process, serve
+from ..node.process.node_main import FAILED, NEEDS_A_HUMAN, NodeConfig, argument_parser, run_process, serve
 from ..proto.errors import InconsistentClusterIdError, KafkaConfigurationError, KafkaError
 from ..proto.identifiers import BrokerId
 from .log.errors import LogDirectoryError
@@ -40,7 +40,7 @@ def main() -> int:
     return run_process("broker", given, load, partial(run, log_dir_lost=given.log_dir_lost, testing=given.testing))
 
 
-def load_for_testing(load: Callable[[Path], Config], path: Path) -> Config:
+def load_for_testing[Config: NodeConfig](load: Callable[[Path], Config], path: Path) -> Config:
     """Loads the configuration of a node that was started with `--testing`.
 
     :raises KafkaConfigurationError: the node has certificates for other nodes, as one of a real cluster does

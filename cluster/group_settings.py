@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any, Final, NamedTuple, cast
 
 from ..proto.queues import ATTEMPTS_DEFAULT, BACKOFF_MAX_MS_DEFAULT, BACKOFF_MS_DEFAULT
-from .config_key import BOOLEAN, ConfigKey, Value, ValueType, choice, config_key, integer, long, text_of
+from .config_key import BOOLEAN, ConfigKey, ConfigValue, ValueType, choice, config_key, integer, long, text_of
 
 GROUPS_WITH_SETTINGS_MAX: Final = 20_000
 """Settings outlive their group, and every node keeps all of them in memory."""
@@ -155,7 +155,7 @@ class _Declaration(NamedTuple):
     is_klamm_only: bool
 
 
-def _group_setting(
+def _group_setting[Value: ConfigValue](
     name: str,
     value_type: ValueType[Value],
     *,

@@ -32,7 +32,6 @@ from .config_key import (
     TOPIC_ID,
     ConfigKey,
     ConfigValue,
-    Value,
     ValueType,
     choice,
     config_key,
@@ -55,7 +54,7 @@ _AS_RETENTION: Final = -2
 _DEFAULT_REPLICATION_FACTOR_MAX: Final = 3
 
 
-def _topic_setting(
+def _topic_setting[Value: ConfigValue](
     name: str, value_type: ValueType[Value], *, default: Value | None, broker_name: str = "", doc: str
 ) -> Value:
     """Declares a field of `TopicConfig` together with its key. The arguments are those of `config_key`."""

@@ -6,7 +6,7 @@ They are checked and stored as in Kafka, so that tools which keep topics as code
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from .config_key import BOOLEAN, ConfigKey, Value, ValueType, config_key, integer, long
+from .config_key import BOOLEAN, ConfigKey, ConfigValue, ValueType, config_key, integer, long
 
 _LEVELS: Final = "a leader that compresses batches uses the codec's default level"
 
@@ -16,7 +16,9 @@ class _IgnoredKey(NamedTuple):
     reason: str
 
 
-def _ignored(name: str, value_type: ValueType[Value], *, default: Value, broker_name: str, reason: str) -> _IgnoredKey:
+def _ignored[Value: ConfigValue](
+    name: str, value_type: ValueType[Value], *, default: Value, broker_name: str, reason: str
+) -> _IgnoredKey:
     key = config_key(name, value_type, default=default, broker_name=broker_name, doc=f"It has no effect: {reason}.")
     return _IgnoredKey(key, reason)
 

@@ -26,7 +26,7 @@ from ..api_errors import error_in_version
 from ..fault_rule import FaultRule
 from ..messages import FLUSH, RELEASE, SET_FAULTS, id_prefix, rule_of
 from ..seen_request import KIT_CLIENT_PREFIX, Outcome, SeenRequest
-from .call import Call, Response
+from .call import Call
 from .channel import Channel
 
 logger = logging.getLogger(__name__)
