@@ -8,7 +8,7 @@ epoch and sequence, which are known only when a batch is sent, and may change be
 import struct
 import zlib
 from collections.abc import Callable, Iterator, Mapping
-from compression.zstd import ZstdError
+from compression import zstd
 from itertools import chain
 from typing import Any, Final, Protocol
 
@@ -75,7 +75,7 @@ def _lz4(data: bytes) -> bytes:
 
 
 def _zstd(data: bytes) -> bytes:
-    return bytes(cramjam.zstd.compress(data, level=3))
+    return zstd.compress(data, level=3)
 
 
 _COMPRESSORS: Final[Mapping[int, Callable[[bytes], bytes]]] = {1: _gzip, 2: _snappy, 3: _lz4, 4: _zstd}
@@ -178,7 +178,7 @@ _DECODE_ERRORS: Final = (
     zlib.error,
     struct.error,
     cramjam.DecompressionError,
-    ZstdError,
+    zstd.ZstdError,
 )
 
 

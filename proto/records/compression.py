@@ -9,10 +9,10 @@ import mmap
 import struct
 import sys
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache
 from types import ModuleType
-from typing import Any, Final
+from typing import Final
 
 from ..errors import CorruptRecordError, InvalidRecordError, UnsupportedCompressionTypeError
 from ..identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX
@@ -27,6 +27,8 @@ few megabytes."""
 _GZIP_MEMBERS_MAX: Final = 64
 """The most members in a gzip stream. Clients write one. Each member costs a copy of the remaining bytes, so a megabyte
 of empty ones would take seconds."""
+_ZSTD_FRAMES_MAX: Final = 1024
+"""The same for the frames of zstd."""
 _LZ4: Final = 3
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_INDEPENDENT_BLOCKS: Final = 0x20
@@ -99,7 +101,7 @@ def decompress(data: bytes, compression: int, size_bytes_max: int) -> bytes:
     if compression == 3:
         return _unlz4(data, size_bytes_max)
     if compression == 4:
-        return _unzstd(data, size_bytes_max)
+        return _join(_zstd_pieces(data, size_bytes_max), size_bytes_max)
     raise UnsupportedCompressionTypeError(f"compression {compression} is unknown")
 
 
@@ -184,9 +186,7 @@ def lz4_library() -> ModuleType | None:
 def _unlz4(data: bytes, size_bytes_max: int) -> bytes:
     frame = lz4_library()
     if frame is None:
-        from cramjam import lz4
-
-        return _decompress_with_cramjam("lz4", lz4.decompress_into, _first_lz4_frame(data), size_bytes_max)
+        return _unlz4_with_cramjam(_first_lz4_frame(data), size_bytes_max)
     return _join(_lz4_pieces(frame, memoryview(data), size_bytes_max), size_bytes_max)
 
 
@@ -230,24 +230,38 @@ def _first_lz4_frame(data: bytes) -> bytes:
     raise CorruptRecordError("the lz4 frame of the records ends early")
 
 
-def _unzstd(data: bytes, size_bytes_max: int) -> bytes:
-    from cramjam import zstd
+def _zstd_pieces(data: bytes, size_bytes_max: int) -> Iterator[bytes]:
+    from compression.zstd import ZstdDecompressor, ZstdError
 
-    return _decompress_with_cramjam("zstd", zstd.decompress_into, data, size_bytes_max)
+    piece_bytes = min(_PIECE_BYTES, size_bytes_max + 1)
+    frame_count = 0
+    while data:
+        frame_count += 1
+        if frame_count > _ZSTD_FRAMES_MAX:
+            raise CorruptRecordError(f"the records are more than {_ZSTD_FRAMES_MAX} zstd frames")
+        frame = ZstdDecompressor()
+        while not frame.eof:
+            try:
+                piece = frame.decompress(data, piece_bytes)
+            except ZstdError as error:
+                raise CorruptRecordError(f"the records are not zstd: {error}") from error
+            if not piece and not frame.eof:
+                raise CorruptRecordError("the zstd frame of the records ends early")
+            yield piece
+            data = b""  # the decompressor keeps the rest
+        data = frame.unused_data
 
 
-def _decompress_with_cramjam(
-    codec_name: str, decompress_into: Callable[[bytes, Any], int], data: bytes, size_bytes_max: int
-) -> bytes:
-    from cramjam import DecompressionError
+def _unlz4_with_cramjam(data: bytes, size_bytes_max: int) -> bytes:
+    from cramjam import DecompressionError, lz4
 
     # The library has no limit of its own, but reports if the buffer is too small.
     for buffer in _output_buffers(len(data), size_bytes_max):
         try:
-            written = decompress_into(data, buffer)
+            written = lz4.decompress_into(data, buffer)
         except (DecompressionError, ValueError) as error:
             if "whole buffer" not in str(error):
-                raise CorruptRecordError(f"the records are not {codec_name}: {error}") from error
+                raise CorruptRecordError(f"the records are not lz4: {error}") from error
         else:
             if isinstance(buffer, mmap.mmap):
                 return _join(_drain(buffer, written), size_bytes_max)

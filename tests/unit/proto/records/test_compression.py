@@ -3,6 +3,7 @@
 import sys
 import tracemalloc
 from collections.abc import Iterator
+from compression import zstd
 
 import pytest
 from harness.strange_batches import GOOD, LZ4_WITH_CHECKSUMS, batch
@@ -129,3 +130,9 @@ def test_records_of_a_batch() -> None:
     packed = bytes(build_batch(builder, 4))
     assert len(packed) < len(plain)
     assert records_of(packed, parse_header(packed)) == records_of(plain, parse_header(plain)) == plain[61:]
+
+
+def test_zstd_may_have_several_frames_but_not_thousands():
+    assert decompress(zstd.compress(b"one") + zstd.compress(b"") + zstd.compress(b"two"), 4, 6) == b"onetwo"
+    with pytest.raises(CorruptRecordError, match="more than 1024 zstd frames"):
+        decompress(zstd.compress(b"") * 1025, 4, 6)
