@@ -3,6 +3,7 @@
 * `keep_running` is for work that can safely begin again, and is the usual choice.
 * `start_task` is for work that runs once.
 * `start_awaited` is for work whose result or error the caller takes, such as a part of a request.
+* `run_together` is for several such parts that are of no use once one has failed.
 
 The first two log an error with its traceback, and pass it to `watch_failures`, from where a node reports it as a
 problem. "A broker's tasks and threads" in docs/internals/architecture.md lists what becomes of each task.
@@ -70,9 +71,33 @@ def start_awaited[T](work: Awaitable[T]) -> asyncio.Future[T]: ...
 def start_awaited(work: Any, *, name: str | None = None) -> asyncio.Future[Any]:
     """Starts work whose outcome the caller awaits or hands on. Nothing is logged here. A future is returned as it is.
 
-    Prefer `asyncio.TaskGroup` if the tasks end with one call, and its callers can handle an `ExceptionGroup`.
+    Prefer `run_together` if the tasks end with one call.
     """
     return asyncio.ensure_future(work) if name is None else asyncio.create_task(work, name=name)
+
+
+@overload
+async def run_together[A, B](first: Coroutine[Any, Any, A], second: Coroutine[Any, Any, B], /) -> tuple[A, B]: ...
+@overload
+async def run_together[A, B, C, D](
+    first: Coroutine[Any, Any, A],
+    second: Coroutine[Any, Any, B],
+    third: Coroutine[Any, Any, C],
+    fourth: Coroutine[Any, Any, D],
+    /,
+) -> tuple[A, B, C, D]: ...
+@overload
+async def run_together[T](*work: Coroutine[Any, Any, T]) -> tuple[T, ...]: ...
+async def run_together(*work: Coroutine[Any, Any, Any]) -> tuple[Any, ...]:
+    """Returns the results in order. Like `asyncio.gather`, it raises the first error, but it ends the rest first."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(part) for part in work]
+    except ExceptionGroup as errors:
+        first = errors.exceptions[0]
+    else:
+        return tuple(task.result() for task in tasks)
+    raise first  # outside of the handler, which would replace the error's context
 
 
 def report_failure(error: Exception, *, name: str, subject: object = None) -> None:

@@ -53,10 +53,12 @@ async def offsets_by_time_within(
     admin: AsyncAdmin, led: Collection[TopicPartition], timestamps: Collection[int], within_ms: int
 ) -> dict[TopicPartition, OffsetsByTime]:
     """Returns the offsets that the leaders of these partitions report in time, and leaves out the others."""
-    import asyncio  # here, because commands that only print their help import this module too
+    from ..base.background import (
+        run_together,  # here, because it loads asyncio, which the help of commands does not need
+    )
 
     lookups = (admin.list_offsets(dict.fromkeys(led, at), within_ms=within_ms) for at in timestamps)
-    return _by_partition(timestamps, await asyncio.gather(*lookups))
+    return _by_partition(timestamps, await run_together(*lookups))
 
 
 def _by_partition(

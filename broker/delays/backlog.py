@@ -8,7 +8,7 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
-from ...base.background import keep_running
+from ...base.background import keep_running, run_together
 from ...cluster.delay_topics import target_of
 from ...proto.delays import SUFFIXES, WAITING_BYTES_LIMIT
 from ...proto.errors import KafkaError
@@ -78,7 +78,7 @@ class Backlog:
             image = self._forwarder.image()
             names = [self._topic + suffix for suffix in SUFFIXES if target_of(image, self._topic + suffix)]
             partitions = [(name, partition.partition) for name in names for partition in image.topics[name].partitions]
-            sizes = await asyncio.gather(*(self._size_of(name, number) for name, number in partitions))
+            sizes = await run_together(*(self._size_of(name, number) for name, number in partitions))
             self._sizes = dict(zip(partitions, sizes, strict=True))
             self._unmeasured_bytes -= admitted_bytes
             self._refusal = self._refusal_at(sum(sizes))

@@ -4,12 +4,12 @@ A lag alone does not show that anything waits: consumers commit the offset after
 markers and aborted records behind it remain as a lag for ever.
 """
 
-import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from ...base.background import run_together
 from ...node.process.time_slice import TimeSlice
 from ...proto.errors import KafkaError
 from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse, RecordSearch, RecordSearches
@@ -64,7 +64,7 @@ class WaitingRecords:
             await time_slice.pause()
 
         ends: dict[Place, Place] = {}
-        await asyncio.gather(*(self._ask(leader, places, ends) for leader, places in by_leader.items()))
+        await run_together(*(self._ask(leader, places, ends) for leader, places in by_leader.items()))
         return ends
 
     async def handle(self, request: ForwardedRequest, _: Held) -> ForwardedResponse:

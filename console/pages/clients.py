@@ -1,6 +1,5 @@
 """Connected clients and warnings about clients: the same that `klamm clients` and `klamm doctor` show."""
 
-import asyncio
 import time
 from collections import Counter
 from typing import Final
@@ -9,6 +8,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.background import run_together
 from ...client.admin.client_warnings import ClientWarningInfo
 from ...operations.clients import ConnectedClient, connected_clients
 from ...proto.client_warnings.libraries import without_serial_number
@@ -37,7 +37,7 @@ _WARNING_COLUMNS: Final[tuple[Column[ClientWarningInfo], ...]] = (
 async def listing(request: Request) -> Response:
     admin = visit_of(request).admin()
     wanted = request.query_params.get("name", "").strip()  # brokers apply it too, because they limit their answers
-    connected, reported = await asyncio.gather(admin.list_connections(wanted), admin.list_client_warnings())
+    connected, reported = await run_together(admin.list_connections(wanted), admin.list_client_warnings())
     warnings = [warning for warning in reported.warnings if wanted.lower() in warning.client.lower()]
     counts = Counter(warning.client for warning in warnings)
     return render(

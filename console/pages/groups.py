@@ -1,6 +1,5 @@
 """Consumer groups: their lag, members and dead letters, and how to set their offsets."""
 
-import asyncio
 from collections.abc import Iterable, Mapping
 from urllib.parse import quote
 
@@ -10,6 +9,7 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
+from ...base.background import run_together
 from ...base.wording import count_of
 from ...client import AsyncAdmin, TopicPartition
 from ...client.sent_back import owner_of, progress_group_text
@@ -37,7 +37,7 @@ from .dead_letters import newest_dead_letters
 
 async def listing(request: Request) -> Response:
     admin = visit_of(request).admin()
-    listed, topics = await asyncio.gather(admin.list_consumer_groups(), admin.describe_topics())
+    listed, topics = await run_together(admin.list_consumer_groups(), admin.describe_topics())
     records: dict[str, float] = {}
     columns: list[Column[GroupListing]] = [
         searched("Group", lambda group: group.group_id),

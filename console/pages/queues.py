@@ -12,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.background import run_together
 from ...base.units import shown_value
 from ...client import AsyncAdmin, TopicPartition
 from ...client.admin.delay_setup import count_scheduled_in
@@ -115,7 +116,7 @@ async def _count(admin: AsyncAdmin, rows: Sequence[_Queue]) -> None:
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OFFSETS_MS_MAX / 1000):
-            await asyncio.gather(*(count_some() for _ in range(_QUEUES_AT_ONCE)))
+            await run_together(*(count_some() for _ in range(_QUEUES_AT_ONCE)))
 
 
 async def queue_page(request: Request) -> Response:

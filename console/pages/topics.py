@@ -1,6 +1,5 @@
 """Topics: their partitions and settings, and how to change them."""
 
-import asyncio
 import time
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -13,6 +12,7 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from ...base.background import run_together
 from ...base.wording import time_span
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ...client.admin.compaction import reason_not_to_add_partitions
@@ -40,7 +40,7 @@ async def listing(request: Request) -> Response:
     described = await admin.describe_topics()
     listed = [topic for topic in described if internal or not (topic.is_system or topic.delays_for)]
     states = {topic.name: _state(request, topic) for topic in listed}
-    sizes, readers = await asyncio.gather(sizes_of(admin, listed), recent_readers_of(admin))
+    sizes, readers = await run_together(sizes_of(admin, listed), recent_readers_of(admin))
     records: dict[str, int | None] = {}
     columns: list[Column[TopicInfo]] = [
         searched("Topic", lambda topic: topic.name),
@@ -132,7 +132,7 @@ async def topic_page(request: Request) -> Response:
     admin = visit_of(request).admin()
     name = request.path_params["topic"]
     (topic,) = await admin.describe_topics([name])
-    offsets, sizes, readers, subjects = await asyncio.gather(
+    offsets, sizes, readers, subjects = await run_together(
         offsets_of(admin, [topic]), sizes_of(admin, [topic]), readers_of(admin), schemas.of_topic(request, name)
     )
     resource = ConfigResource(ConfigResourceType.TOPIC, name)

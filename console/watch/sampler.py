@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Final
 
+from ...base.background import run_together
 from ...client import AsyncAdmin
 from ...client.structs import GroupListing, TopicInfo
 from ...operations.offset_reset import WITHOUT_MEMBERS
@@ -41,7 +42,7 @@ class Sampler:
                     admin = self._admin()
                     await admin.check_connection()
                     topics = {topic.name: topic for topic in await admin.describe_topics()}
-                    traffic, lags = await asyncio.gather(admin.describe_traffic(), self._lags(admin, topics))
+                    traffic, lags = await run_together(admin.describe_traffic(), self._lags(admin, topics))
                     sample = Sample(sample.time_ms, topics, traffic, lags)
             self.history.add(sample)
             await asyncio.sleep(max(1.0, began_s + INTERVAL_MS / 1000 - time.monotonic()))

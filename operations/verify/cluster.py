@@ -1,16 +1,15 @@
 """Has every replica of some topics read and check its records, and compares the replicas. No record is copied."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from typing import Final, NamedTuple, Unpack
 
+from ...base.background import run_together
 from ...client.admin import AsyncAdmin
 from ...client.arguments import CommonArguments
 from ...client.config import admin_config
 from ...client.network.cluster_client import ClusterClient
 from ...proto.digest_pb2 import DigestReplicaRequest, DigestReplicaResponse
 from ...proto.errors import KafkaError
-from ...transport.cancellation import end_tasks
 from .findings import PartitionResult, Verification
 from .partition import PartitionWalk
 
@@ -97,8 +96,4 @@ async def _for_each(walks: Sequence[PartitionWalk], do: Callable[[PartitionWalk]
             await do(walk)
 
     waiting = iter(walks)
-    workers = [asyncio.create_task(work(waiting), name="verify") for _ in range(PARTITIONS_AT_ONCE)]
-    try:
-        await asyncio.gather(*workers)
-    finally:
-        await end_tasks(*workers)
+    await run_together(*(work(waiting) for _ in range(PARTITIONS_AT_ONCE)))

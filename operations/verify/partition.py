@@ -8,6 +8,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 from typing import Final
 
+from ...base.background import run_together
 from ...proto.digest_pb2 import (
     SPAN_DAMAGED,
     SPAN_NOT_COMMITTED,
@@ -127,7 +128,7 @@ class PartitionWalk:
                 span = again
             return span
 
-        last = await asyncio.gather(*(wait_for(broker, span) for broker, span in spans.items()))
+        last = await run_together(*(wait_for(broker, span) for broker, span in spans.items()))
         return {broker: span for broker, span in zip(spans, last, strict=True) if broker in self._replicas}
 
     def _may_soon_read(self, broker: int, span: DigestReplicaResponse) -> bool:
@@ -166,7 +167,7 @@ class PartitionWalk:
 
     async def _ask_all(self, first: int, end: int, with_entries: bool = False) -> Responses:
         brokers = tuple(self._replicas)
-        responses = await asyncio.gather(*(self._ask_one(broker, first, end, with_entries) for broker in brokers))
+        responses = await run_together(*(self._ask_one(broker, first, end, with_entries) for broker in brokers))
         return {broker: response for broker, response in zip(brokers, responses, strict=True) if response is not None}
 
     async def _ask_one(self, broker: int, first: int, end: int, with_entries: bool) -> DigestReplicaResponse | None:

@@ -1,11 +1,11 @@
 """Sends a share group coordinator's requests to partition leaders, in parallel and with a timeout."""
 
-import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
+from ....base.background import run_together
 from ....base.timeouts import GrowingTimeouts
 from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.errors import NetworkError
@@ -120,7 +120,7 @@ class PartitionLeaders:
                 if not answer.error_code:
                     responses[partition_of(asked)] = answer
 
-        await asyncio.gather(
+        await run_together(
             *(
                 ask(leader, request)
                 for leader, some in by_leader.items()

@@ -7,6 +7,7 @@ import asyncio
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from ....base.background import run_together
 from ....base.clock import Clock
 from ....cluster.group_settings import GroupSettings, offset_reset_duration_ms
 from ....proto.errors import ErrorCode
@@ -65,7 +66,7 @@ class StateKeeper:
         if not wanted:
             return NO_STARTS
         known = shard.context.factory.settings.of(group_id)
-        states, settings = await asyncio.gather(
+        states, settings = await run_together(
             look_up_starts(self.leaders, group_id, wanted, known, shard.clock), self.current_settings(shard, group_id)
         )
         if settings != known:

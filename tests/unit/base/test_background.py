@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 from harness.virtual_loop import VirtualLoop
-from klamm.base.background import RESTART_PAUSE_MS_MAX, keep_running, start_task, watch_failures
+from klamm.base.background import RESTART_PAUSE_MS_MAX, keep_running, run_together, start_task, watch_failures
 from klamm.base.invariant import InvariantError
 from klamm.node.process.failed_tasks import SHOWN_S, FailedTasks
 from klamm.transport.cancellation import end_tasks
@@ -146,3 +146,30 @@ def test_work_does_not_start_again_if_an_error_takes_the_place_of_its_cancellati
         assert task.done()
 
     assert reported_during(main) == ["watch"]
+
+
+async def test_work_that_runs_together_returns_its_results_in_order():
+    async def late():
+        await asyncio.sleep(0)
+        return "late"
+
+    assert await run_together(late(), asyncio.sleep(0, "early")) == ("late", "early")
+    assert await run_together() == ()
+
+
+async def test_the_first_error_is_raised_as_it_is_after_the_other_work_has_ended():
+    ended = []
+
+    async def wait():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            ended.append("wait")
+
+    async def fail(name):
+        raise LookupError(name)
+
+    with pytest.raises(LookupError, match="first") as raised:
+        await run_together(wait(), fail("first"), fail("second"))
+    assert ended == ["wait"]
+    assert raised.value.__context__ is None
