@@ -34,6 +34,7 @@ _FORMATTED_NUMBER: Final = re.compile(
 """A number as people write it, such as 1,000.50 or $5."""
 _FORMATTED_TIME: Final = re.compile(r"-[0-9]|[0-9]{4}[-/.][0-9]+[-/.][0-9]|[0-9]{1,2}[-/.][0-9]{1,2}[-/.][0-9]{4}")
 """The beginning of text that is meant as a time, such as 31.01.2026."""
+_RELATIVE_TIME: Final = re.compile(r"-[0-9.]+ ?[a-z]+")
 _DATE_LENGTH: Final = len("2026-01-31")
 
 
@@ -69,7 +70,7 @@ class Comparison:
             return map(_ORDERS.get(self.sign, operator.eq), values, repeat(self.number))
         if self.sign in _ORDERS:
             return map(self._is_in_order, values)
-        if types == {str} and self.moment is None:
+        if types == {str} and self.moment is None and not _RELATIVE_TIME.fullmatch(self.text):
             joined = folded("\n".join(values))
             is_numeric = self.number is not None or _FORMATTED_NUMBER.fullmatch(self.text)
             if self.text not in joined and not (is_numeric and "." in joined):
@@ -107,6 +108,8 @@ class Comparison:
             if len(self.text) == _DATE_LENGTH and moment.date() == self.moment.date():
                 return Undecided(f"{self.field!r} has a time, but {self.spelling!r} is a whole day; write >= and <")
             return self._compare_times(operator.eq, moment, self.moment)
+        if _RELATIVE_TIME.fullmatch(self.text) and _moment_of(value) is not None:
+            return Undecided(f"{self.field!r} has a time, and {self.spelling!r} is a single moment; write > or <")
         number = _number_of(value, _DECIMAL)
         if number is None or _NUMBER.fullmatch(self.text):
             return number is not None and number == self.number
