@@ -20,6 +20,8 @@ _KEYWORDS: Final = frozenset(
     """.split()  # noqa: SIM905 (a list would take 60 lines)
 )
 """Those of the drafts 7 and 2020-12, by which a schema is read unless it has the keyword `$schema`."""
+_ANNOTATIONS: Final = frozenset({"default", "description", "examples", "title"})
+"""Keywords that check nothing, and that records often have as fields."""
 
 
 def refuse_mistaken_json(schema_type: SchemaType, text: str, name: str = "the text") -> None:
@@ -40,8 +42,8 @@ def refuse_mistaken_json(schema_type: SchemaType, text: str, name: str = "the te
             f'{name} is a request or a response of a registry, with the schema inside its field "schema". Extract '
             "that with `jq -r .schema`, or run `klamm schemas show` without --json"
         )
-    if schema_type is SchemaType.JSON and document and _KEYWORDS.isdisjoint(document):
+    if schema_type is SchemaType.JSON and (keys := document.keys() - _ANNOTATIONS) and _KEYWORDS.isdisjoint(keys):
         raise InvalidSchemaError(
-            f"{name} has no keyword of JSON Schema, so it would allow every record. Describe the records, as in "
-            '{"type": "object", "properties": {"id": {"type": "integer"}}}, or write {} to allow all'
+            f"{name} has no keyword of JSON Schema that checks anything, so it would allow every record. Describe the "
+            'records, as in {"type": "object", "properties": {"id": {"type": "integer"}}}, or write {} to allow all'
         )

@@ -26,7 +26,10 @@ def test_a_schema_inside_a_request_or_a_response_is_refused(tmp_path, document, 
         schema_of(document)
 
 
-@pytest.mark.parametrize("document", [{"id": 7, "item": "tea"}, {"schema": {"type": "object"}}, {"Type": "object"}])
+@pytest.mark.parametrize(
+    "document",
+    [{"id": 7, "item": "tea"}, {"schema": {"type": "object"}}, {"Type": "object"}, {"title": "Dune", "price": 9}],
+)
 def test_an_object_without_a_keyword_is_refused(tmp_path, document):
     with pytest.raises(InvalidSchemaError, match=r"no keyword of JSON Schema.*\{\}"):
         read(tmp_path, document)
