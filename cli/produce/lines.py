@@ -95,7 +95,10 @@ def _split(stream: BufferedIOBase, line_bytes_max: int, advance: Callable[[int],
         if len(unfinished) > line_bytes_max:
             raise ValueError("it is longer than --max-record-bytes allows; each record takes one line")
     if last_line := bytes(unfinished.removeprefix(codecs.BOM_UTF8) if is_first_line else unfinished):
-        yield [last_line.removesuffix(b"\r")]
+        last_line = last_line.removesuffix(b"\r")
+        if is_first_line and b"\r" in last_line:
+            raise ValueError("the input has only carriage returns between its lines; pipe it through tr '\\r' '\\n'")
+        yield [last_line]
 
 
 @contextmanager

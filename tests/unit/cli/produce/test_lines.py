@@ -53,6 +53,7 @@ def test_an_overlong_line_is_not_read_to_its_end():
         (bz2.compress(b"a\n"), "through bzcat"),
         (lzma.compress(b"a\n"), "through xzcat"),
         (b"\x04\x22\x4d\x18\n", "through lz4cat"),
+        (b"a\rb\r", "only carriage returns"),
         (b"PK\3\4\n", "unzip -p"),
         (b"PAR1\x15\n", "klamm.tables.write"),
         (b"Obj\1\n", "klamm.tables.write"),
