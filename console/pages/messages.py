@@ -86,6 +86,7 @@ async def page(request: Request) -> Response:
     except (KafkaError, ValueError) as refused:
         results = _Results(Query(topic.name))
         error = str(refused)
+    has_paged_back = bool(given.get("newer_than" if is_newest_first(given) else "older_than"))
     return await asyncio.to_thread(  # it takes a while to find the matches in large values
         render,
         request,
@@ -99,7 +100,7 @@ async def page(request: Request) -> Response:
         is_newest_first=is_newest_first(given),
         address=partial(search_address, given),
         page_sizes=PAGE_SIZES,
-        has_more=results.scanned.limit is Limit.MATCHES,
+        has_more=results.scanned.limit is Limit.MATCHES or has_paged_back,
         stop=_stop(results.scanned),
         error=error,
         warnings=sorted({warning for record in results.records for warning in record.warnings}),

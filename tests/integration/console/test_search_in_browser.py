@@ -88,6 +88,10 @@ def test_partitions_are_merged_and_the_page_says_that_there_are_more(open_messag
     page = open_messages("minutes")
     assert search(page, "oldest") == [str(minute) for minute in range(50)]
     expect(page.locator("#found")).to_contain_text("50 found in 50 records, and there are more")
+    for direction in ("Newer", "Older"):
+        with page.expect_navigation():
+            page.get_by_role("link", name=direction).first.click()
+    expect(page.locator("#found")).to_contain_text("and there are more")
     page.get_by_label("Per page").select_option("500")
     search(page, "oldest")
     expect(page.locator("#found")).to_contain_text("181 found in 181 records.")
