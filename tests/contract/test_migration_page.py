@@ -2,6 +2,7 @@
 and back through MirrorMaker.
 """
 
+import json
 import os
 import shlex
 import subprocess
@@ -20,7 +21,7 @@ from harness.klamm_command import KLAMM
 from harness.migration import KafkaSide
 from harness.samples import run_shell, sample
 from harness.waiting import WAIT_S, wait_for
-from klamm.client import Admin, Consumer, Producer
+from klamm.client import Admin, Consumer, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.proto.queues import KEEPS_JOBS
 from klamm.transport.tls.authority import CertificateAuthority
@@ -154,7 +155,8 @@ def test_the_way_back_keeps_old_records(in_files: dict[str, str], tmp_path: Path
         ours, theirs = KafkaSide(klamm.kafka_bootstrap_servers), KafkaSide(kafka.servers)
         ours.create("orders", settings={KEEPS_JOBS: "true"})  # Kafka would refuse this setting
         ours.create("payments", settings={"cleanup.policy": "compact"})
-        theirs.create("payments")  # as if a client had created it again
+        theirs.create("orders")
+        theirs.write("orders", [(value, value) for value in values[:3]])  # from before the migration
         with Producer(bootstrap_servers=klamm.bootstrap_servers, transactional_id="shop") as producer:
             with producer.transaction():
                 for topic, value in product(("orders", "payments"), values):
@@ -164,10 +166,21 @@ def test_the_way_back_keeps_old_records(in_files: dict[str, str], tmp_path: Path
             producer.abort_transaction()
         ours.commit("billing", "orders", 7)
 
+        with Admin(bootstrap_servers=klamm.bootstrap_servers) as admin:
+            admin.ensure_queue("billers", topics=["orders"])
+        with ShareConsumer("orders", group_id="billers", bootstrap_servers=klamm.bootstrap_servers) as worker:
+            for _ in range(len(values) + 1):  # the last job is retried, so the topic ends in its copy
+                job = worker.poll(timeout_ms=WAIT_S * 1000)
+                is_retried = job.value == values[-1] and job.delivery_count == 1
+                (job.release("try again") if is_retried else job.accept()).get()
+        variables = {"KLAMM_BOOTSTRAP_SERVERS": klamm.bootstrap_servers}
+        (queue,) = json.loads(run_shell("klamm queues list --json", tmp_path, variables))
+        assert (queue["lag"], queue["scheduled"]) == (0, 0)
+
+        theirs.admin.delete_topics(["orders"])["orders"].result(WAIT_S)
+        theirs.create("payments")  # as if a client had created it again
         if in_files:
-            run_shell(
-                sample("migration-back-retention"), tmp_path, {"KLAMM_BOOTSTRAP_SERVERS": klamm.bootstrap_servers}
-            )
+            run_shell(sample("migration-back-retention"), tmp_path, variables)
         addresses = {"klamm1:9092": ours.servers, "kafka1:9092": theirs.servers}
         one_broker = "".join(f"{prefix}replication.factor=1\n" for prefix in REPLICATED)
         (tmp_path / "back.properties").write_text(sample("migration-back-properties", addresses) + one_broker)
