@@ -279,10 +279,12 @@ class AsyncConsumer[V = Any, K = Any](ConsumerBase):
             partition and key are handled one after the other, in order. With more than 1 and a transaction, results
             are held until their record can be committed, so `send_and_wait` returns no offset. A failing record
             keeps its place among them. When `max_consecutive_failures` records have failed since the last success,
-            only the oldest is tried again.
+            only the oldest is tried again. A `retry_after` delays only its own record. A held result without a
+            `timestamp_ms` gets the time at which it is written.
         :param drain_timeout_ms: how long a stop or a rebalance waits for the calls if `concurrency` is above 1, in
             milliseconds, or None for no limit. Calls that still run then are cancelled, which uses up no attempt. The
-            default lets a service end within the 30 seconds that Kubernetes gives it.
+            default lets a service end within the 30 seconds that Kubernetes gives it. A call that catches its
+            cancellation is cancelled again every five seconds, until it has ended.
         :raises IllegalStateError: the handler has not awaited a send
         """
         options = RunOptions(

@@ -139,6 +139,8 @@ class Consumer[V = Any, K = Any](ConsumerBase):
         A record is committed when everything that the handler has sent is stored. An outage of the cluster or of the
         schema registry only delays the work. The handler can be called more than once for a record.
 
+        There is a commit after each poll, and after every 100 ms of work. A `commit()` without offsets has no effect.
+
         Example:
 
             from klamm.client import Consumer, Producer
