@@ -153,7 +153,7 @@ class TableView[K = Any, V = Any](_View[K, V]):
 
     In an outage, it keeps its values. After an error that does not pass, such as a lost permission, every access
     raises that error. If it has missed records or tombstones, it loads the topic again, and keeps the old values until
-    then. It joins no group.
+    then. It follows new partitions within ten seconds, shows nothing behind an open transaction, and joins no group.
 
     Example:
 
