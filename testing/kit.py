@@ -172,7 +172,7 @@ class Kit(Assertions):
 
     @property
     def registry_url(self) -> str:
-        """The URL of the schema registry, which starts when it is first needed. See docs/testing/queues.md.
+        """The URL of the schema registry, which starts when it is first needed. See docs/testing/schemas.md.
 
         :raises DeployError: it is not installed, or did not start
         """
@@ -396,7 +396,7 @@ class Kit(Assertions):
         """Selects requests for a fault, which a method of the result adds: `klamm.on("Produce").lose_response()`.
 
         See docs/testing/faults.md. A fault hits only requests to brokers, unless `api` or `subject` selects those to
-        the schema registry, as docs/testing/queues.md describes.
+        the schema registry, as docs/testing/schemas.md describes.
 
         A fault after the work skips a write that the broker itself has refused for the moment, for example because the
         topic is still being created, unless it has `times=None`.
@@ -439,7 +439,7 @@ class Kit(Assertions):
 
     @property
     def bucket(self) -> Bucket[Fault]:
-        """The faults of the bucket: `with klamm.bucket.down():`. See docs/testing/queues.md.
+        """The faults of the bucket: `with klamm.bucket.down():`. See docs/testing/buckets.md.
 
         :raises ClusterStateError: the cluster has none
         """

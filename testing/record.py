@@ -74,7 +74,7 @@ class Record:
     @property
     def decoded(self) -> Any:
         """The value of a record that names its schema, with datetime, Decimal, UUID and bytes where the schema has
-        them (docs/testing/queues.md); None for a tombstone.
+        them (docs/testing/schemas.md); None for a tombstone.
 
         :raises ValueError: it names no schema of the kit's registry, or does not fit it
         """

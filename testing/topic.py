@@ -76,7 +76,7 @@ class Topic:
         :param aborted: whether to write the records in a transaction that is then aborted
         :param schema: a dict, a text, the Path of a file or a `value_type`, which is registered as TOPIC-value; or
             "latest" for the schema that is registered there. Values other than bytes and None are then encoded as a
-            serializer would encode them. docs/testing/queues.md lists the Python types of each format.
+            serializer would encode them. docs/testing/schemas.md lists the Python types of each format.
         :param key_schema: the same for keys, registered as TOPIC-key
         :param schema_type: "AVRO", "PROTOBUF" or "JSON"; by default, it is detected from the schema
         :param message: the name of the Protobuf message that dicts are encoded as; by default, the schema's first

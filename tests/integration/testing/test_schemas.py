@@ -1,4 +1,4 @@
-"""The kit's schema registry: its start, seeding and decoding, faults, cleaning, and docs/testing/queues.md."""
+"""The kit's schema registry: its start, seeding and decoding, faults, cleaning, and docs/testing/schemas.md."""
 
 import asyncio
 import json

@@ -33,7 +33,7 @@ def test_the_topic_of_a_subject() -> None:
 
 
 def test_the_page_lists_all_names_and_none_is_kafkas() -> None:
-    section = sections(ROOT / "docs" / "testing" / "queues.md")["inject-registry-faults"]
+    section = sections(ROOT / "docs" / "testing" / "schemas.md")["inject-registry-faults"]
     assert re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE) == list(REGISTRY_APIS)
     assert not REGISTRY_APIS.keys() & API_ERRORS.keys()
 
