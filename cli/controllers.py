@@ -104,7 +104,7 @@ def list_controllers(bootstrap_servers: BootstrapServers = None, as_json: Json =
 def add_controller(node: Controller, bootstrap_servers: BootstrapServers = None) -> None:
     """Add a controller to the quorum, after it was started to join.
 
-    It first copies the metadata. See docs/operations/upgrades.md. This works on any cluster.
+    It first copies the metadata. See docs/operations/nodes.md. This works on any cluster.
     """
     controller = parse_node(node, CONTROLLER)
     with connected_admin(bootstrap_servers) as admin:

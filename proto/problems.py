@@ -194,7 +194,7 @@ _NOTICES: Final = {
         WARNING, "reference/problems.md#a-certificate-expires", "Fix the file before you restart the node."
     ),
     ProblemKind.SINGLE_CONTROLLER: Urgency(
-        INFO, "operations/upgrades.md#add-or-remove-a-controller", "Add two controllers."
+        INFO, "operations/nodes.md#add-or-remove-a-controller", "Add two controllers."
     ),
     ProblemKind.GROUP_STALLED: Urgency(
         WARNING,
