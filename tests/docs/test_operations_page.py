@@ -15,12 +15,12 @@ from klamm.proto.problems_pb2 import ProblemKind
 PAGES = {
     name: (ROOT / "docs" / "operations" / f"{name}.md").read_text(encoding="utf-8")
     for name in ("index", "troubleshooting", "disaster-recovery", "network-faults", "disks", "monitoring", "scaling")
-} | {"problems": (ROOT / "docs" / "reference" / "problems.md").read_text(encoding="utf-8")}
+} | {name: (ROOT / "docs" / "reference" / f"{name}.md").read_text(encoding="utf-8") for name in ("problems", "metrics")}
 SOURCES = "\n".join(
     path.read_text(encoding="utf-8") for folder in PACKAGES for path in sorted((ROOT / folder).rglob("*.py"))
 )
-WITH_EVENTS = PAGES["monitoring"].split("## Logs")[1] + "".join(
-    text for name, text in PAGES.items() if name not in ("monitoring", "scaling")
+WITH_EVENTS = PAGES["metrics"].split("## Log events")[1] + "".join(
+    text for name, text in PAGES.items() if name not in ("metrics", "monitoring", "scaling")
 )
 PROBLEM_KINDS = {name.lower() for name in ProblemKind.keys()}  # noqa: SIM118 - it is no mapping
 EVENTS = sorted(set(re.findall(r"`([a-z]+(?:_[a-z]+)+)`", WITH_EVENTS)))
