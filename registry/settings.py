@@ -102,7 +102,7 @@ def _parse_networks(text: str) -> tuple[str, ...]:
 
 @dataclass(frozen=True, slots=True)
 class RegistrySettings:
-    """The settings of a registry. docs/operations/registry.md lists the keys."""
+    """The settings of a registry. docs/reference/configuration.md lists the keys."""
 
     listeners: tuple[Listener, ...] = setting(
         "listeners", (Listener("http", Address("127.0.0.1", 8081)),), _parse_listeners, "Where the API is served."

@@ -48,8 +48,8 @@ def test_mistakes_are_named(properties: dict[str, str], message: str) -> None:
 
 
 def test_the_page_lists_every_key_with_its_default() -> None:
-    page = (ROOT / "docs/operations/registry.md").read_text()
-    section = page.partition("## Settings")[2].partition("\n## ")[0]
+    page = (ROOT / "docs/reference/configuration.md").read_text()
+    section = page.partition("## Schema registry")[2].partition("\n## ")[0]
     listed = dict(re.findall(r"^\| `(\S+)` \| (.*?) \|", section, re.MULTILINE))
     keys = keys_of(RegistrySettings)
     assert listed.keys() == {"bootstrap.servers", "http.listener", *(key.name for key in keys)}
