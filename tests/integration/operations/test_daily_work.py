@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from harness.klamm_command import run_klamm
-from harness.samples import run_python, sample
+from harness.samples import KAFKA_SERVERS, run_python, sample
 from integration.acked_records import AckedRecords, wait_for_isr
 from integration.operations.servers import command_lines, run_client
 from klamm.client import Admin, ConfigResource, ConfigResourceType, NewTopic
@@ -34,7 +34,7 @@ def test_a_lost_broker_is_seen_and_another_takes_its_place(cluster: LocalCluster
     assert "fenced" not in run("klamm status --wait", cluster)
     cluster.kill(3)
     wait_for_isr(cluster, "orders", [1, 2])
-    lost = run("klamm status", cluster, code=1)
+    lost = run(sample("find-problems"), cluster, code=1)
     assert "not healthy:\n  [warning] broker-3 is unreachable\n" in lost
     assert "topics have under-replicated partitions" in lost
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
@@ -94,6 +94,15 @@ def test_the_addresses_for_kafka_clients_work_too(cluster: LocalCluster) -> None
     kafka = cluster.kafka_bootstrap_servers
     shown = run("klamm status --wait", cluster, servers=kafka)
     assert "The cluster is healthy" in shown
+
+
+def test_a_producer_with_short_timeouts_writes(cluster: LocalCluster, tmp_path: Path) -> None:
+    pytest.importorskip("confluent_kafka")
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        admin.create_topics([NewTopic("impatient", 1, 1)])
+    replaced = {KAFKA_SERVERS: cluster.kafka_bootstrap_servers, "orders": "impatient"}
+    run_python(sample("client-timeouts", replaced), tmp_path)
+    assert "lamp" in run("klamm consume impatient --from-beginning --max-messages 1", cluster)
 
 
 def test_settings_change_while_the_cluster_runs(cluster: LocalCluster) -> None:
