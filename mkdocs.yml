@@ -144,7 +144,6 @@ nav:
           - reference/configuration.md
           - reference/kafka-settings.md
           - reference/permissions.md
-          - reference/access-by-request.md
       - Operations:
           - reference/problems.md
           - reference/after-a-restore.md
@@ -156,10 +155,12 @@ nav:
           - reference/debezium.md
       - Changelog: repository/CHANGELOG.md
   - Explanation:
-      - internals/architecture.md
-      - internals/failure-detection.md
-      - internals/rules.md
       - internals/durability.md
+      - internals/failure-detection.md
       - internals/performance.md
-      - internals/simulator.md
       - internals/glossary.md
+  - Contributing:
+      - contributing/architecture.md
+      - contributing/rules.md
+      - contributing/simulator.md
+      - contributing/access-by-request.md

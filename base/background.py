@@ -6,7 +6,7 @@
 * `run_together` is for several such parts that are of no use once one has failed.
 
 The first two log an error with its traceback, and pass it to `watch_failures`, from where a node reports it as a
-problem. "A broker's tasks and threads" in docs/internals/architecture.md lists what becomes of each task.
+problem. "A broker's tasks and threads" in docs/contributing/architecture.md lists what becomes of each task.
 """
 
 import asyncio

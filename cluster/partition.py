@@ -1,6 +1,6 @@
 """A partition as the controllers have committed it: its replicas, ISR, leader and epochs. Pure.
 
-Rules that hold in every committed state (docs/internals/rules.md): the leader is in the ISR (rule 7), the ISR is a
+Rules that hold in every committed state (docs/contributing/rules.md): the leader is in the ISR (rule 7), the ISR is a
 subset of the replicas, the eligible leader replicas (ELR, KIP-966) are replicas outside the ISR, the leader epoch never
 falls (rule 1) and the partition epoch grows with each record.
 """

@@ -13,7 +13,7 @@ from ..documents import rendered
 from ..local_nodes import FolderNodes
 from ..site import render, visit_of
 
-RULES: Final = {  # those that watch/events.py names, as docs/internals/rules.md has them
+RULES: Final = {  # those that watch/events.py names, as docs/contributing/rules.md has them
     1: "There is at most one leader per partition and leader epoch. The leader epoch never decreases.",
     3: "A record that was acknowledged with acks=all is in the log of every later leader.",
     7: "The ISR consists of assigned replicas and includes the leader. No member is fenced or outdated.",
@@ -26,7 +26,7 @@ RULES: Final = {  # those that watch/events.py names, as docs/internals/rules.md
     20: "A broker serves no requests before it has loaded the metadata up to its own registration.",
     26: "A controlled shutdown first moves the leaders, and no write fails.",
 }
-_DOCUMENTS: Final = ("security/access", "internals/rules")
+_DOCUMENTS: Final = ("security/access", "contributing/rules")
 """pyproject.toml puts these into the package."""
 
 

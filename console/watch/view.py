@@ -13,7 +13,7 @@ CUT_OFF: Final = "cut off"
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """A cluster event. `lesson` is a section of the page "Learn", `rule` a number in docs/internals/rules.md."""
+    """A cluster event. `lesson` is a section of the page "Learn", `rule` a number in docs/contributing/rules.md."""
 
     kind: str  # "bad", "good" or "info"
     title: str

@@ -88,7 +88,7 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
         return markdown
     if name in ("use/consumers.md", "use/queues.md"):
         page.meta["search"] = {"boost": 2}  # each explains what several other pages have headings about
-    if name == "reference/access-by-request.md":
+    if name == "contributing/access-by-request.md":
         page.meta["hide"] = ["toc"]  # its tables need the width
     if page.title == "Overview":
         page.meta["title"] = title_of(name)

@@ -1,4 +1,4 @@
-"""Shares the event loop between records and all other work. docs/internals/architecture.md explains the rule.
+"""Shares the event loop between records and all other work. docs/contributing/architecture.md explains the rule.
 
 Records and the traffic between nodes are the foreground, and never wait here. Other work waits in one of three run
 queues, and each queue has one turn in each iteration of the event loop.

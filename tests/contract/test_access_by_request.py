@@ -1,4 +1,4 @@
-"""docs/reference/access-by-request.md shows what really comes back to every request, with and without a login and
+"""docs/contributing/access-by-request.md shows what really comes back to every request, with and without a login and
 permissions.
 
 `test_beside_apache_kafka.py` compares the responses of Apache Kafka with those on the page.

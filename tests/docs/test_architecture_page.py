@@ -12,10 +12,10 @@ from harness.kafka_produce import NEWEST, batch, produce
 from harness.repository import PACKAGES, ROOT
 
 PAGES = [
-    ROOT / "docs" / "internals" / "architecture.md",
+    ROOT / "docs" / "contributing" / "architecture.md",
     ROOT / "CONTRIBUTING.md",
     ROOT / "SOURCE_MAP.md",
-    ROOT / "docs" / "internals" / "rules.md",
+    ROOT / "docs" / "contributing" / "rules.md",
 ]
 TOP = (*PACKAGES, "docs", "tests")
 

@@ -1,4 +1,4 @@
-"""The `make` commands of docs/internals/simulator.md and docs/internals/performance.md."""
+"""The `make` commands of docs/contributing/simulator.md and docs/internals/performance.md."""
 
 import shlex
 import sys

@@ -21,7 +21,7 @@ from playwright import sync_api as playwright
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
 WIDE, NARROW = {"width": 1366, "height": 768}, {"width": 390, "height": 800}
 HEIGHT_MAX = 20_000
-WHOLE_PAGES = {"internals/rules/": 35_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
+WHOLE_PAGES = {"contributing/rules/": 35_000, "reference/configuration/": 30_000, "reference/kafka-settings/": 30_000}
 """These lists stay in one piece, so that a reader can search them with the browser."""
 FIRST_RESULTS = {
     "install": "install/",
@@ -130,7 +130,7 @@ def test_every_page_fits_and_needs_no_other_host(site: Path, address: str, tab: 
     tab.add_init_script("window.Worker = class extends EventTarget { postMessage() {} }")  # builds no search index
     pages = {str(each.relative_to(site)).removesuffix("index.html"): each for each in site.rglob("index.html")}
     assert "reference/sdk/producer/" in pages
-    assert '<pre class="mermaid">' in pages["internals/architecture/"].read_text(), "Mermaid is missing: it needs npm"
+    assert '<pre class="mermaid">' in pages["contributing/architecture/"].read_text(), "Mermaid needs npm"
     for name, file in sorted(pages.items()):
         tab.set_viewport_size(WIDE)
         tab.goto(address + name)

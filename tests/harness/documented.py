@@ -2,7 +2,7 @@
 
 Three pages list promises, and each has a mark with which a test names the ones that it checks:
 
-    @pytest.mark.rules("12", "T3")                          docs/internals/rules.md
+    @pytest.mark.rules("12", "T3")                          docs/contributing/rules.md
     @pytest.mark.buffers("kafka_requests")                  docs/security/memory.md
     @pytest.mark.work_for_users("Writing a dead letter")    docs/reference/permissions.md
 
@@ -19,7 +19,7 @@ from typing import Final
 import pytest
 from harness.repository import ROOT
 
-RULES_PAGE: Final = "docs/internals/rules.md"
+RULES_PAGE: Final = "docs/contributing/rules.md"
 MEMORY_PAGE: Final = "docs/security/memory.md"
 PERMISSIONS_PAGE: Final = "docs/reference/permissions.md"
 

@@ -39,4 +39,4 @@ def test_an_unknown_rule_is_an_error(tmp_path: Path) -> None:
     result = run_pytest(tmp_path, "T999")
     assert result.returncode == pytest.ExitCode.USAGE_ERROR
     assert "T999" in result.stderr
-    assert "docs/internals/rules.md" in result.stderr
+    assert "docs/contributing/rules.md" in result.stderr

@@ -96,7 +96,7 @@ def named_tasks(source: str) -> Iterator[tuple[str, str]]:
 
 
 def test_the_architecture_page_says_what_becomes_of_each_task_of_a_broker() -> None:
-    page = (ROOT / "docs" / "internals" / "architecture.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "contributing" / "architecture.md").read_text(encoding="utf-8")
     table = page.partition("| task | what it does |")[2].partition("\n\n")[0]
     listed = {
         (name, outcome)

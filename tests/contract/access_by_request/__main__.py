@@ -1,4 +1,4 @@
-"""Sends every request to Klamm and to Apache Kafka, and writes docs/reference/access-by-request.md. Needs Java."""
+"""Sends every request to Klamm and to Apache Kafka, and writes docs/contributing/access-by-request.md. Needs Java."""
 
 import argparse
 import asyncio

@@ -1,4 +1,4 @@
-"""The tables of docs/reference/access-by-request.md, and what Apache Kafka answered to the same requests."""
+"""The tables of docs/contributing/access-by-request.md, and what Apache Kafka answered to the same requests."""
 
 import json
 import re
@@ -19,7 +19,7 @@ from contract.access_by_request.row import (
 )
 from harness.repository import ROOT
 
-PAGE: Final = ROOT / "docs" / "reference" / "access-by-request.md"
+PAGE: Final = ROOT / "docs" / "contributing" / "access-by-request.md"
 OF_KAFKA: Final = PAGE.with_suffix(".json")
 """The outcomes of Apache Kafka, because not every machine that runs the tests has Java."""
 

@@ -1,4 +1,4 @@
-"""One line of docs/reference/access-by-request.md: a request, and exactly the permissions that it needs."""
+"""One line of docs/contributing/access-by-request.md: a request, and exactly the permissions that it needs."""
 
 from collections.abc import Callable, Iterator, Mapping, Set
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Checks the rules of docs/internals/rules.md on a whole simulated cluster, from outside of the code under test.
+"""Checks the rules of docs/contributing/rules.md on a whole simulated cluster, from outside of the code under test.
 
 Each family of rules has its own module, which knows nothing of the world: it receives events, and reports broken rules.
 This module connects them to the world, and raises the first broken rule. `listening.py` reports events as they happen;

@@ -1,11 +1,11 @@
-"""The exception and the report of an oracle that saw a broken rule of docs/internals/rules.md."""
+"""The exception and the report of an oracle that saw a broken rule of docs/contributing/rules.md."""
 
 from collections.abc import Callable
 from typing import Final
 
 type Rule = int | str
-"""A number in docs/internals/rules.md, or an invariant of transactions such as "T9". Rule 0 stands for failures that no
-rule describes.
+"""A number in docs/contributing/rules.md, or an invariant of transactions such as "T9". Rule 0 stands for failures
+that no rule describes.
 """
 
 

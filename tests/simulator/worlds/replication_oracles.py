@@ -1,4 +1,4 @@
-"""Checks the rules of replication (docs/internals/rules.md) on the replicas' world, while it runs and at its end."""
+"""Checks the rules of replication (docs/contributing/rules.md) on the replicas' world, while it runs and at its end."""
 
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition

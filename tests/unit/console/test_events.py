@@ -157,6 +157,6 @@ def test_each_event_has_a_section_on_the_page_that_explains_it() -> None:
 
 
 def test_the_rules_are_those_of_the_documentation() -> None:
-    documented = (Path(__file__).parents[3] / "docs" / "internals" / "rules.md").read_text(encoding="utf-8")
+    documented = (Path(__file__).parents[3] / "docs" / "contributing" / "rules.md").read_text(encoding="utf-8")
     for number, rule in RULES.items():
         assert f"### Rule {number}\n\n**{rule.partition('.')[0]}.**" in documented

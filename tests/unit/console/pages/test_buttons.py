@@ -131,7 +131,9 @@ def test_creating_a_queue_leaves_an_existing_one_alone_and_reports_a_refusal(adm
     admin.ensure_queue.assert_not_awaited()
 
 
-@pytest.mark.parametrize(("name", "is_found"), [("security/access", True), ("internals/rules", True), ("index", False)])
+@pytest.mark.parametrize(
+    ("name", "is_found"), [("security/access", True), ("contributing/rules", True), ("index", False)]
+)
 def test_only_the_linked_pages_of_the_documentation_are_served(name: str, is_found: bool) -> None:
     assert (ask(lambda client, _: client.get(f"/docs/{name}")).status_code < 400) == is_found
 
