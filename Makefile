@@ -6,7 +6,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 
 .PHONY: help dev compile cluster-up cluster-down cluster-status cluster-clean demo-failover
-.PHONY: test test-all check simulate chaos disasters bench proto messages docs pictures site wheels clean
+.PHONY: test test-all check simulate chaos disasters bench proto messages pages docs pictures site wheels clean
 .PHONY: check-types check-style check-layers check-platforms check-proto check-messages
 
 # Keep bytecode even where the environment says not to. Otherwise every node, command and test would compile its modules again.
@@ -185,7 +185,7 @@ $(VENV)/.docs: pyproject.toml | $(BIN)/python
 MERMAID_VERSION := 11.17.2
 MERMAID_SHA256 := 581ed7d74bd9048d0e3a91363927d72ef22942d7722546b27f7cc29e35390eb8
 MERMAID := $(VENV)/mermaid-$(MERMAID_VERSION).min.js
-MKDOCS = PATH="$(abspath $(BIN)):$$PATH" MERMAID_SCRIPT=$(MERMAID) NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs
+MKDOCS = MERMAID_SCRIPT=$(MERMAID) NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs
 
 $(MERMAID): | $(BIN)/python
 	@if command -v npm >/dev/null; then cd $(VENV) && packed=$$(npm pack --loglevel error mermaid@$(MERMAID_VERSION)) && \
@@ -194,10 +194,13 @@ $(MERMAID): | $(BIN)/python
 	  mv mermaid.part $(notdir $@); \
 	else echo "There is no npm to get Mermaid, so the site will show the text of its diagrams."; fi
 
-docs: $(VENV)/.docs $(MERMAID)  ## update the generated pages, and build the site in build/site; SERVE=1 shows it at http://127.0.0.1:8000 while you write
+pages: dev  ## write the generated pages of the manual again, such as the reference of the commands and the SDK
 	$(BIN)/python docs/write_compatibility.py
 	$(BIN)/python docs/write_configuration.py
 	$(BIN)/python docs/write_problems.py
+	$(BIN)/python docs/write_reference.py
+
+docs: pages $(VENV)/.docs $(MERMAID)  ## also build the site in build/site; SERVE=1 shows it at http://127.0.0.1:8000 while you write
 	$(MKDOCS) $(if $(SERVE),serve --no-strict --livereload,build)
 
 pictures: dev compile  ## take all pictures of the manual again, in docs/images; needs Chromium and the font DejaVu Sans Mono

@@ -46,25 +46,6 @@ markdown_extensions:
 plugins:
   - search:
       separator: '[\s\-,:!=\[\]()"`/]+|\.(?!\d)'
-  - autorefs
-  - mkdocstrings:
-      handlers:
-        python:
-          paths: [build/site-source]  # docs/site/hooks.py fills it
-          options:
-            extensions: [docs/site/docstrings.py]
-            docstring_style: sphinx
-            inherited_members: true
-            members_order: alphabetical
-            group_by_category: false
-            separate_signature: true
-            line_length: 84
-            show_bases: false
-            show_if_no_docstring: true
-            show_root_heading: true
-            show_signature_annotations: true
-            show_source: false
-            signature_crossrefs: true
 
 # Every page in docs/ must be listed here.
 nav:

@@ -274,10 +274,8 @@ jobs:
       - name: Build the site
         run: |
           python -m venv .venv
-          .venv/bin/pip install --require-hashes -r deploy/image/build-requirements.txt
-          .venv/bin/pip install --require-hashes --no-build-isolation -r deploy/release/site-requirements.txt
-          .venv/bin/pip install --no-index --no-build-isolation --editable .
-          make --assume-old=.venv/.docs docs
+          .venv/bin/pip install --require-hashes --only-binary :all: -r deploy/release/site-requirements.txt
+          make --assume-old=.venv/.docs site
       - uses: actions/upload-pages-artifact@fc324d3547104276b827a68afc52ff2a11cc49c9 # v5.0.0
         with:
           path: build/site

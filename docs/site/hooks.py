@@ -1,12 +1,10 @@
 """What MkDocs calls while it builds the site. The pages are written for GitHub; this adds what only the site has.
 
-* `reference.py` writes the pages of the reference.
-* `repository_files.py` makes links work that leave docs/.
+`repository_files.py` makes links work that leave docs/.
 """
 
 import os
 import re
-import shutil
 import tomllib
 from pathlib import Path
 from typing import Any, Final
@@ -15,7 +13,6 @@ from mkdocs.plugins import event_priority
 from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
-from reference import expand, pages, title_of
 from repository_files import FOLDER, RepositoryFiles
 
 ROOT: Final = Path(__file__).resolve().parents[2]
@@ -43,35 +40,42 @@ _files = RepositoryFiles(ROOT, _addresses().get("repository", ""))
 
 @event_priority(100)
 def on_config(config: Any) -> None:
-    """Sets the addresses, completes the navigation, and copies the source that mkdocstrings reads."""
+    """Sets the addresses, and completes the navigation."""
     config.nav = _with_generated_pages(config.nav)
     config.site_url = _addresses().get("documentation") or config.site_url
     if _files.address:
         # Not `repo_url`: with it, each visitor's browser would ask GitHub for the number of stars.
         config.extra["social"] = [{"icon": "fontawesome/brands/github", "link": _files.address, "name": "Source code"}]
-    # The package is the root of the repository, where mkdocstrings would also read .venv and the tests.
-    package = ROOT / "build" / "site-source" / "klamm"
-    shutil.rmtree(package, ignore_errors=True)
-    for folder in ("base", "client", "deploy", "faults", "proto", "schemas", "tables", "testing", "transport"):
-        shutil.copytree(ROOT / folder, package / folder, ignore=shutil.ignore_patterns("*_pb2*", "__pycache__"))
-    shutil.copy(ROOT / "__init__.py", package)
 
 
 def _with_generated_pages(nav: Any) -> Any:
-    """Makes a section of each overview page, such as reference/sdk.md, and the pages in the folder of that name."""
+    """Makes a section of each overview page, such as reference/sdk.md, and the generated pages that it lists."""
     if isinstance(nav, list):
         return [_with_generated_pages(entry) for entry in nav]
     if isinstance(nav, dict):
         return {title: _with_generated_pages(entry) for title, entry in nav.items()}
-    below = [{page.title: path} for path, page in pages().items() if path.startswith(f"{nav.removesuffix('.md')}/")]
-    return {title_of(nav): [{"Overview": nav}, *below]} if below else nav
+    if not _has_generated_pages(nav):
+        return nav
+    overview = ROOT / "docs" / nav
+    listed = re.findall(rf"^[*|] \[.*?\]\(({overview.stem}/[\w-]+\.md)\)", overview.read_text("utf-8"), re.MULTILINE)
+    below = [{_title_of(f"reference/{name}"): f"reference/{name}"} for name in dict.fromkeys(listed)]
+    return {_title_of(nav): [{"Overview": nav}, *below]}
+
+
+def _has_generated_pages(name: str) -> bool:
+    return name.startswith("reference/") and (ROOT / "docs" / name.removesuffix(".md")).is_dir()
+
+
+def _title_of(name: str) -> str:
+    """Returns the first heading of a page; for a missing one its name, and MkDocs then reports the link."""
+    page = ROOT / "docs" / name
+    heading = page.exists() and re.search(r"^# (.+)", page.read_text(encoding="utf-8"), re.MULTILINE)
+    return heading[1].strip("`") if heading else name
 
 
 def on_files(files: Files, config: Any) -> None:
-    """Adds the pages of the reference, the files outside of docs/ that the site shows, and the script for diagrams."""
+    """Adds the files outside of docs/ that the site shows, and the script for diagrams."""
     written = [f"docs/{page.src_uri}" for page in files.documentation_pages()]
-    for name, page in pages().items():
-        files.append(File.generated(config, name, content=page.markdown))
     for name, content in _files.shown_for(written).items():
         files.append(File.generated(config, name, content=content, inclusion=InclusionLevel.NOT_IN_NAV))
     files.append(File.generated(config, config.theme["logo"], abs_src_path=str(_LOGO)))
@@ -81,9 +85,9 @@ def on_files(files: Files, config: Any) -> None:
 
 
 def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
-    """Fills in the reference, and points links at the site's files."""
+    """Weighs the page for the search, and points its links at the site's files."""
     name = page.file.src_uri
-    if name in pages():
+    if markdown.startswith("<!-- generated"):
         page.meta["search"] = {"boost": 0.5}  # a guide is the better first result
         return markdown
     if name in ("use/consumers.md", "use/queues.md"):
@@ -91,14 +95,14 @@ def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
     if name == "contributing/access-by-request.md":
         page.meta["hide"] = ["toc"]  # its tables need the width
     if page.title == "Overview":
-        page.meta["title"] = title_of(name)
+        page.meta["title"] = _title_of(name)
     if name.startswith(FOLDER):
         page.meta["search"] = {"exclude": not _files.is_always_shown(name.removeprefix(FOLDER)), "boost": 0.05}
         if not (ROOT / name.removeprefix(FOLDER)).exists():
             page.meta["hide"] = ["toc"]  # source code has no headings, and needs the width
         return markdown
-    markdown = _NAME_AS_LINK_TEXT.sub(lambda link: f"[{title_of(link[1])}](", markdown)
-    return expand(_files.with_site_links(markdown, f"docs/{name}"))
+    markdown = _NAME_AS_LINK_TEXT.sub(lambda link: f"[{_title_of(link[1])}](", markdown)
+    return _files.with_site_links(markdown, f"docs/{name}")
 
 
 def on_page_content(html: str, page: Page, files: Files, **_: Any) -> str:

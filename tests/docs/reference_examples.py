@@ -1,7 +1,7 @@
 """The examples on the generated pages of the reference, as `help()` and `--help` show them."""
 
 import functools
-import inspect
+import importlib
 import pkgutil
 import runpy
 from collections.abc import Iterator
@@ -9,15 +9,9 @@ from typing import Any
 
 from harness.repository import ROOT
 
-REFERENCE = runpy.run_path(str(ROOT / "docs" / "site" / "reference.py"))
-
-
-def methods(owner: Any) -> Iterator[tuple[str, Any]]:
-    """The public methods and properties that Klamm gives a class."""
-    for name, member in inspect.getmembers_static(owner):
-        function = member.fget if isinstance(member, property) else getattr(member, "__func__", member)
-        if name[0] != "_" and inspect.isfunction(function) and function.__module__.startswith("klamm."):
-            yield name, function
+REFERENCE = runpy.run_path(str(ROOT / "docs" / "write_reference.py"))
+REFERENCE |= vars(importlib.import_module("api_markdown"))  # the script has put its folder on the path
+methods = REFERENCE["methods"]
 
 
 @functools.cache
@@ -29,7 +23,7 @@ def examples() -> dict[str, list[str]]:
     for page in REFERENCE["API_PAGES"]:
         found[page.path] = [REFERENCE["example_in"](docstring) for docstring in _docstrings(page)]
         if page.module:
-            found[page.path].append(REFERENCE["example_of_module"](page.module))
+            found[page.path].append(REFERENCE["example_in"](importlib.import_module(page.module).__doc__))
     return {f"reference/{path}.md": [each for each in codes if each] for path, codes in found.items()}
 
 

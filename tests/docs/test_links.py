@@ -1,10 +1,12 @@
 """Links between the pages lead to a file, and to a heading in it."""
 
+import functools
 import re
 from pathlib import Path
 
 import pytest
 from harness.repository import ROOT
+from harness.samples import written_pages
 from harness.sections import prose_of, sections
 from klamm.proto.problems import URGENCIES
 
@@ -22,12 +24,17 @@ PAGES = [
 _LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]+))?\)")
 
 
+@functools.cache
+def anchors(page: Path) -> set[str]:
+    return set(sections(page))
+
+
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_lead_to_a_heading(page: Path) -> None:
     for name, anchor in _LINK.findall(prose_of(page)):
         target = page.parent / name if name else page
         assert target.exists(), name
-        assert not anchor or anchor in sections(target), f"{name}#{anchor}"
+        assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
 
 
 def test_problems_and_alerts_name_a_section_that_exists() -> None:
@@ -41,4 +48,4 @@ def test_problems_and_alerts_name_a_section_that_exists() -> None:
 def test_the_home_page_links_to_every_page() -> None:
     home = ROOT / "docs" / "index.md"
     linked = {home.parent / name for name, _ in _LINK.findall(prose_of(home))}
-    assert set(home.parent.rglob("*.md")) - linked == {home}
+    assert set(written_pages()) - linked == {home}

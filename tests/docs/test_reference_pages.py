@@ -1,4 +1,4 @@
-"""The generated reference (docs/site/reference.py) has a page for every public name and every command."""
+"""The generated reference (docs/write_reference.py) is current, and has every public name and every command."""
 
 import inspect
 import pkgutil
@@ -17,13 +17,21 @@ from klamm.cli.app import COMMANDS
 from klamm.testing import pytest_plugin
 
 DOCUMENTED: dict[str, list[str]] = REFERENCE["documented"]()
-
-
-PAGES: dict[str, Any] = REFERENCE["pages"]()
+FOLDER = ROOT / "docs" / "reference"
+PAGES = sorted(path.relative_to(FOLDER).as_posix() for path in FOLDER.glob("*/*.md"))
 
 
 def page(name: str) -> str:
-    return PAGES[f"reference/{name}.md"].markdown
+    return (FOLDER / f"{name}.md").read_text(encoding="utf-8")
+
+
+def test_the_pages_are_what_is_generated() -> None:
+    outdated = [
+        path for path, text in REFERENCE["pages"]().items() if not path.exists() or path.read_text("utf-8") != text
+    ]
+    assert [str(path.relative_to(ROOT)) for path in (*outdated, *REFERENCE["obsolete_pages"]())] == [], (
+        "run: make pages"
+    )
 
 
 def is_described(thing: Any) -> bool:
@@ -62,7 +70,7 @@ def test_each_method_of_admin_is_on_the_page_of_a_subject() -> None:
 
 
 def test_each_page_has_an_example() -> None:
-    assert [path for path in PAGES if not examples().get(path)] == []
+    assert [path for path in PAGES if not examples().get(f"reference/{path}")] == []
 
 
 def test_the_examples_fit_on_a_page_and_in_a_terminal() -> None:
@@ -72,9 +80,7 @@ def test_the_examples_fit_on_a_page_and_in_a_terminal() -> None:
 
 
 def test_the_overview_pages_list_all_pages() -> None:
-    folder = ROOT / "docs" / "reference"
-    text = "".join(REFERENCE["expand"](each.read_text(encoding="utf-8")) for each in folder.glob("*.md"))
-    assert [path for path in PAGES if f"]({path.removeprefix('reference/')})" not in text] == []
+    assert [path for path in PAGES if f"]({path})" not in page(path.partition("/")[0])] == []
 
 
 def test_an_async_class_describes_only_what_its_twin_does_not() -> None:
@@ -118,7 +124,7 @@ def test_each_command_is_there_with_its_arguments_and_options() -> None:
     for context in contexts:
         for option in context.command.params:
             if not option.hidden and option.param_type_name == "option":
-                assert f"`{option.opts[0]}" in sections[context.command_path].replace(" / ", "`")
+                assert f"`{option.opts[0]}" in sections[context.command_path]
             if not option.hidden and not option.help:
                 undescribed.append(f"{context.command_path} {option.opts[0]}")
     assert undescribed == []

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from harness.repository import ROOT
-from harness.samples import all_samples, samples_of
+from harness.samples import all_samples, samples_of, written_pages
 
 NOT_CODE = {"text", "mermaid"}
 
@@ -19,7 +19,7 @@ def names_in_tests() -> set[str]:
     return {name for text in sources for name in re.findall(r'\bsample\(\s*"([\w-]+)"', text)}
 
 
-@pytest.mark.parametrize("page", sorted((ROOT / "docs").rglob("*.md")), ids=lambda page: page.name)
+@pytest.mark.parametrize("page", written_pages(), ids=lambda page: page.name)
 def test_a_test_asks_for_each_sample(page: Path) -> None:
     code = [each for each in samples_of(page) if each.language not in NOT_CODE]
     assert [each.text for each in code if each.name is None] == [], "these need a line <!-- sample: NAME --> above them"

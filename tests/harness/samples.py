@@ -43,10 +43,15 @@ def samples_of(page: Path) -> list[Sample]:
     return [Sample(page, block["name"], block["language"], textwrap.dedent(block["text"])) for block in found]
 
 
+def written_pages() -> list[Path]:
+    """The pages in docs/, without the generated reference. tests/docs/test_reference_examples.py runs its examples."""
+    return sorted(page for page in (ROOT / "docs").rglob("*.md") if not page.match("docs/reference/*/*.md"))
+
+
 @functools.cache
 def all_samples() -> list[Sample]:
-    """The fenced blocks of all pages in docs/."""
-    return [each for page in sorted((ROOT / "docs").rglob("*.md")) for each in samples_of(page)]
+    """The fenced blocks of all written pages."""
+    return [each for page in written_pages() for each in samples_of(page)]
 
 
 def sample(name: str, replace: Mapping[str, object] | None = None) -> str:

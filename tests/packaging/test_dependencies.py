@@ -28,7 +28,7 @@ def test_the_locks_have_only_pins_with_hashes_and_all_that_the_project_needs() -
     to_compile = [*to_build, f"mypy~={MYPY_SERIES}.0"]
     locks = dict(zip(LOCKS, (to_run, to_build, to_compile), strict=True))
     locks[ROOT / "deploy/release/tool-requirements.txt"] = [*to_build, *RELEASE_TOOLS]
-    locks[ROOT / "deploy/release/site-requirements.txt"] = settings["project"]["dependencies"] + extras["docs"]
+    locks[ROOT / "deploy/release/site-requirements.txt"] = extras["docs"]
     for lock, needed in locks.items():
         text = lock.read_text()
         assert PIN.sub("", text) == "", "no option and no address of an index"

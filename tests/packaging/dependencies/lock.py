@@ -27,7 +27,7 @@ def main() -> None:
         "image/build-requirements.txt": to_build,
         "image/compile-requirements.txt": [*to_build, f"mypy~={mypy_series}.0"],
         "release/tool-requirements.txt": [*to_build, *RELEASE_TOOLS],
-        "release/site-requirements.txt": [*to_run, *extras["docs"]],
+        "release/site-requirements.txt": extras["docs"],
     }
     for name, requirements in locks.items():
         command = [Path(sys.executable).with_name("uv"), "pip", "compile", *_OPTIONS.split(), *upgrade, "-"]

@@ -4,18 +4,19 @@ A name is relative to the package of its overview page. `Program -crash` leaves 
 `-__init__` the arguments of a class that users do not create. Each page needs an example in one of its docstrings.
 """
 
+import functools
 from typing import Final, NamedTuple
 
 
 class ApiPage(NamedTuple):
-    """A page that exists only on the site."""
+    """A generated page of the reference."""
 
     path: str  # in docs/reference/, without .md
     title: str
     summary: str  # for the overview page
     names: str = ""  # separated by commas
     module: str = ""  # the page begins with the example in the docstring of this module
-    parts: tuple[str, ...] = ()  # of `reference.PARTS`
+    parts: tuple[str, ...] = ()  # of `write_reference.PARTS`
 
 
 PACKAGES: Final = {"sdk": "klamm.client", "tables": "klamm.tables", "test-kit": "klamm.testing"}
@@ -28,7 +29,7 @@ def _admin(path: str, title: str, summary: str, methods: str, values: str) -> Ap
     return ApiPage(f"sdk/admin-{path}", f"Admin: {title}", summary, ", ".join(names))
 
 
-# An overview page lists a section with `<!-- pages: NAME -->`.
+# An overview page lists a section with the marker `<!-- generated: NAME -->`.
 SECTIONS: Final = {
     "producers": [
         ApiPage(
@@ -202,13 +203,13 @@ SECTIONS: Final = {
             "Clients that write OpenTelemetry spans. They need the extra `otel`, and work like the plain ones.",
             """tracing.Producer, tracing.AsyncProducer, tracing.Consumer, tracing.AsyncConsumer, tracing.ShareConsumer,
             tracing.AsyncShareConsumer""",
-            module="client/tracing.py",
+            module="klamm.client.tracing",
         ),
         ApiPage(
             "sdk/errors",
             "Errors of the SDK",
             "Each is a `KafkaError` in `klamm.client.errors`. The common ones are also in `klamm.client`.",
-            module="client/errors.py",
+            module="klamm.client.errors",
             parts=("errors",),
         ),
     ],
@@ -243,7 +244,7 @@ SECTIONS: Final = {
             "test-kit/pytest",
             "The pytest plugin",
             "Fixtures, marks and options.",
-            module="testing/pytest_plugin.py",
+            module="klamm.testing.pytest_plugin",
             parts=("fixtures", "marks", "pytest options"),
         ),
     ],
@@ -321,3 +322,17 @@ SECTIONS: Final = {
         ),
     ],
 }
+API_PAGES: Final = [page for section in SECTIONS.values() for page in section]
+
+
+def names_on(page: ApiPage) -> dict[str, list[str]]:
+    """Returns the path of each class, function or method on a page, with the members to leave out."""
+    package = PACKAGES[page.path.partition("/")[0]]
+    entries = (entry.replace("-", "").split() for entry in page.names.split(",") if entry)
+    return {name if name.startswith("klamm.") else f"{package}.{name}": left_out for name, *left_out in entries}
+
+
+@functools.cache
+def documented() -> dict[str, list[str]]:
+    """Returns `names_on` for all pages."""
+    return {path: left_out for page in API_PAGES for path, left_out in names_on(page).items()}
