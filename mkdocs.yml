@@ -142,6 +142,12 @@ nav:
       - internals/glossary.md
   - Contributing:
       - contributing/architecture.md
+      - contributing/recipes.md
+      - contributing/tests.md
       - contributing/rules.md
       - contributing/simulator.md
       - contributing/access-by-request.md
+      - contributing/compatibility.md
+      - contributing/dependencies.md
+      - contributing/manual.md
+      - contributing/releases.md

@@ -1,4 +1,4 @@
-"""The jobs of CI. Run them with `.ci/run`; CONTRIBUTING.md says which ones a change needs.
+"""The jobs of CI. Run them with `.ci/run`; docs/contributing/tests.md says which ones a change needs.
 
 Each job installs what it needs, so it can run alone in a new clone. On one machine they run one after the other,
 because clusters of real processes miss their deadlines beside heavy work.

@@ -1,4 +1,4 @@
-# Publishes a tag such as v1.2.3. CONTRIBUTING.md, "Release", says what must be set up once.
+# Publishes a tag such as v1.2.3. docs/contributing/releases.md says what must be set up once.
 # Nothing is published before everything is tested and built.
 #
 # Any job of a run can add or replace artifacts, and those that test run packages that are not locked. So the jobs that

@@ -2,7 +2,7 @@
 
 A group is a state machine of its shard (`coordination/effects.py`): it decides and returns effects, `shard.py` acts.
 `Group` holds only what every kind has. The requests of a kind's own protocol are methods of its class, which
-`GroupShard.find` looks up. CONTRIBUTING.md says how to add a kind.
+`GroupShard.find` looks up. docs/contributing/recipes.md says how to add a kind.
 """
 
 from collections.abc import Collection, Iterator, Sequence

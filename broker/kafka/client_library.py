@@ -1,7 +1,8 @@
 """The index of all special cases for client libraries (`CLIENT_CASES`), and how the broker recognizes a library. Pure.
 
 A special case is behaviour that the protocol does not require, but some library needs. Its code stays where it acts,
-under a comment that names its row. Its test has that name in the mark `hole`. CONTRIBUTING.md says how to add one.
+under a comment that names its row. Its test has that name in the mark `hole`.
+docs/contributing/recipes.md says how to add one.
 
 Clients name their software in ApiVersions (KIP-511).
 """

@@ -1,5 +1,6 @@
-"""Private and undocumented names of Django and Python that the task backend uses. CONTRIBUTING.md lists the others.
+"""Private and undocumented names of Django and Python that the task backend uses.
 
+docs/contributing/dependencies.md lists the others.
 Django's own backends and test tools use the same ones of Django. tests/integration/tasks/test_django.py fails if a
 version of Django lacks one, and tests/packaging/test_private_names.py if a version of Python does.
 """

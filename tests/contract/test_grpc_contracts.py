@@ -1,4 +1,4 @@
-"""The gRPC contracts stay compatible with every release. CONTRIBUTING.md says what to do if they do not."""
+"""The gRPC contracts stay compatible with every release. See docs/contributing/compatibility.md."""
 
 import shutil
 from pathlib import Path
@@ -24,14 +24,14 @@ service Shop { rpc Buy(Order) returns (Receipt); }
 def test_clients_and_stored_messages_fit_every_baseline() -> None:
     broken = {baseline.stem: broken_for_good(CONTRACTS, baseline) for baseline in RELEASES.glob("*.binpb")}
     assert broken.keys() >= {"metadata-version-35", "metadata-version-36"}
-    assert not any(broken.values()), f"See 'Compatibility' in CONTRIBUTING.md: {broken}"
+    assert not any(broken.values()), f"See docs/contributing/compatibility.md: {broken}"
 
 
 @pytest.mark.job("slow")
 def test_messages_between_nodes_fit_the_previous_release(tmp_path: Path) -> None:
     copy_contracts(ROOT, earlier_build(ROOT), tmp_path)
     record(tmp_path, tmp_path / "previous.binpb")
-    assert broken_between_nodes(CONTRACTS, tmp_path / "previous.binpb") == [], "See 'Compatibility' in CONTRIBUTING.md."
+    assert broken_between_nodes(CONTRACTS, tmp_path / "previous.binpb") == [], "See docs/contributing/compatibility.md."
 
 
 @pytest.mark.parametrize(

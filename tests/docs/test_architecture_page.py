@@ -16,6 +16,10 @@ PAGES = [
     ROOT / "CONTRIBUTING.md",
     ROOT / "SOURCE_MAP.md",
     ROOT / "docs" / "contributing" / "rules.md",
+    *(
+        ROOT / "docs" / "contributing" / f"{name}.md"
+        for name in ("recipes", "tests", "compatibility", "dependencies", "manual", "releases")
+    ),
 ]
 TOP = (*PACKAGES, "docs", "tests")
 

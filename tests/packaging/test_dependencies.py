@@ -63,7 +63,7 @@ def test_only_the_packages_that_the_guide_names_have_an_upper_bound() -> None:
     needed = map(Requirement, (*project["dependencies"], *extras))
     bounded = {each.name for each in needed if any(part.operator not in (">=", "!=") for part in each.specifier)}
     assert bounded == {"aiokafka", "chartkick", "dramatiq", "kio", "pyiceberg", "pysyncobj"}
-    assert all(name in (ROOT / "CONTRIBUTING.md").read_text() for name in bounded)
+    assert all(name in (ROOT / "docs/contributing/dependencies.md").read_text() for name in bounded)
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Other libraries still have the private names that Klamm uses. CONTRIBUTING.md has the inventory.
+"""Other libraries still have the private names that Klamm uses. docs/contributing/dependencies.md has the inventory.
 
 These tests never skip. A lost name might otherwise go unnoticed, because assigning to it creates a new attribute.
 """
@@ -41,8 +41,8 @@ from typer.core import TyperGroup
 
 
 def test_the_files_of_the_inventory_exist() -> None:
-    guide = (ROOT / "CONTRIBUTING.md").read_text(encoding="utf-8")
-    inventory = guide.partition("### Private names")[2].partition("\n## ")[0]
+    guide = (ROOT / "docs/contributing/dependencies.md").read_text(encoding="utf-8")
+    inventory = guide.partition("## Private names")[2].partition("\n## ")[0]
     paths = re.findall(r"`([\w/]+\.py)`", inventory, re.MULTILINE)
     assert paths
     assert [path for path in paths if not (ROOT / path).is_file()] == []

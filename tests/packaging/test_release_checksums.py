@@ -13,11 +13,11 @@ FILES = [*RELEASES.glob("*.tar.xz"), *RELEASES.glob("*.binpb")]
 def test_the_files_of_each_release_are_unchanged() -> None:
     noted = (RELEASES / "SHA256SUMS").read_text(encoding="ascii").splitlines()
     actual = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}" for file in FILES]
-    assert sorted(actual) == sorted(noted), "Restore the files with git, and see 'Compatibility' in CONTRIBUTING.md."
+    assert sorted(actual) == sorted(noted), "Restore the files with git, and see docs/contributing/compatibility.md."
 
 
 def test_each_release_in_the_changelog_has_its_files() -> None:
     changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
     published = re.findall(r"^## \[(\d+\.\d+\.\d+)\] - \d", changelog, re.MULTILINE)
     expected = {name + suffix for name in (*BEFORE_RELEASES, *published) for suffix in (".tar.xz", ".binpb")}
-    assert {file.name for file in FILES} == expected, "See 'Release' in CONTRIBUTING.md."
+    assert {file.name for file in FILES} == expected, "See docs/contributing/releases.md."

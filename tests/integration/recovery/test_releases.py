@@ -1,7 +1,7 @@
 """Today's code reads the folders, the bucket and the backup that earlier builds have written.
 
 scripts/write_release_archive.py writes the archives. What they contain is spelled out here and not imported, so that
-it cannot change with the code. If a test fails, see "Compatibility" in CONTRIBUTING.md, and leave the archive alone.
+it cannot change with the code. If a test fails, see docs/contributing/compatibility.md, and leave the archive alone.
 
 The date does not matter. Records and offsets never expire here, and the certificates are new. The timeout of the open
 transaction and the delay of a record cannot be turned off, so both ended a minute after the archive was written.
