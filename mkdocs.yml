@@ -135,6 +135,7 @@ nav:
           - reference/schema-compatibility.md
           - reference/debezium.md
       - Changelog: repository/CHANGELOG.md
+      - reference/older-builds.md
   - Explanation:
       - internals/durability.md
       - internals/failure-detection.md
