@@ -14,7 +14,7 @@ A member of the ELR that has restarted may have lost records without knowing it,
 partition stays without a leader until the active controller has compared the logs (rule 37, controller/elections/), and
 `elect_by_logs` applies the result. The same goes for unclean elections that a topic's settings allow.
 
-Start with `PartitionChange.build`. "Elections" in docs/internals/glossary.md explains the terms.
+Start with `PartitionChange.build`. "Terms of elections" in docs/contributing/architecture.md explains the words.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
