@@ -186,7 +186,7 @@ def describe(path: str, page: ApiPage, level: int) -> Iterator[str]:
 
 def _class(path: str, klass: type, page: ApiPage) -> Iterator[str]:
     left_out = documented()[path]
-    constructor = None if "__init__" in left_out else _constructor(klass)
+    constructor = None if "__init__" in left_out or ".tracing." in path else _constructor(klass)
     fields = {name: field for name, field in _fields(klass).items() if name[0] != "_" and name not in left_out}
     if constructor:
         yield _signature(klass.__name__, _parameters(constructor))

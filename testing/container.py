@@ -44,7 +44,10 @@ _RESPONSE_SECONDS: Final = 5
 
 
 class KlammContainer(DockerContainer):
-    """A cluster of one node. Settings are those of Apache Kafka's image: `with_env("KAFKA_NUM_PARTITIONS", "6")`."""
+    """A cluster of one node. Settings are those of Apache Kafka's image: `with_env("KAFKA_NUM_PARTITIONS", "6")`.
+
+    docs/testing/existing-suites.md has an example.
+    """
 
     def __init__(self, image: str = "klamm", *, registry: bool = False, **options: Any) -> None:
         """Declares the container without starting it.
