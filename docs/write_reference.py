@@ -250,8 +250,13 @@ def _conditions(parameter: Any) -> Iterator[str]:
         yield f"Default: {_text(parameter.show_default)}."
     elif parameter.secondary_opts and isinstance(default, bool):
         yield f"Default: `{(parameter.opts if default else parameter.secondary_opts)[0]}`."
-    elif parameter.show_default and type(default) is not bool and isinstance(default, str | int | float | Path):
-        yield f"Default: `{default}`." if default != "" else "Default: empty."
+    elif (
+        parameter.show_default
+        and default != ""
+        and type(default) is not bool
+        and isinstance(default, str | int | float | Path)
+    ):
+        yield f"Default: `{default}`."
     lowest, highest = parameter.min, parameter.max
     if lowest is not None:
         yield f"At least {lowest}." if highest is None else f"From {lowest} to {highest}."
