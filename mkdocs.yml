@@ -77,6 +77,8 @@ nav:
           - testing/faults.md
           - testing/existing-suites.md
           - testing/queues.md
+          - testing/schemas.md
+          - testing/buckets.md
           - testing/client-warnings.md
           - testing/explorer.md
       - Run background jobs:
@@ -104,6 +106,7 @@ nav:
       - Maintain a cluster:
           - operations/troubleshooting.md
           - operations/upgrades.md
+          - operations/nodes.md
           - operations/dynamic-settings.md
           - operations/disks.md
           - operations/scaling.md
@@ -116,7 +119,11 @@ nav:
   - Reference:
       - Commands and API:  # docs/site/hooks.py adds the generated pages below each of these
           - reference/commands.md
+          - reference/tools.md
           - reference/sdk.md
+          - reference/services.md
+          - reference/typed-events.md
+          - reference/queues.md
           - reference/tables.md
           - reference/django.md
           - reference/test-kit.md
@@ -127,6 +134,9 @@ nav:
           - reference/permissions.md
       - Operations:
           - reference/problems.md
+          - reference/metrics.md
+          - reference/deployment.md
+          - reference/backup-details.md
           - reference/after-a-restore.md
       - Compatibility:
           - reference/compatibility.md
