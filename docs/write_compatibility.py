@@ -107,8 +107,8 @@ _DEFAULTS: Final = {
     "group.share.delivery.count.limit": (
         "5",
         "20",
-        "a job gets 20 attempts with growing pauses, and then [becomes a dead letter](../use/queues.md#defaults), "
-        "where Kafka retries at once and drops it",
+        "a job gets 20 attempts with growing pauses, and then [becomes a dead letter](../reference/queues.md#defaults),"
+        " where Kafka retries at once and drops it",
     ),
     "group.share.min.delivery.count.limit": ("2", "", "a share group may give each record a single attempt"),
     "group.share.max.delivery.count.limit": ("10", "", "a share group may give each record up to 100 attempts"),
