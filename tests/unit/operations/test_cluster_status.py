@@ -3,10 +3,10 @@
 import re
 import time
 from dataclasses import replace
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from harness.repository import ROOT
 from harness.statuses import broker_status, controller_status, status_with
 from klamm.client.structs import Problem, ProblemList
 from klamm.operations.status import cluster_status as module
@@ -120,7 +120,7 @@ def test_a_broker_that_is_closed_to_other_machines_is_as_the_controllers_see_it(
 
 
 def test_the_page_for_operators_explains_each_problem_of_a_cluster_on_several_machines() -> None:
-    page = (Path(__file__).parents[4] / "docs" / "operations" / "troubleshooting.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "operations" / "troubleshooting.md").read_text(encoding="utf-8")
     section = page.partition("## What the status says")[2].partition("\n## ")[0]
     rows = [
         re.escape(row).replace(r"\.\.\.", ".+") for row in re.findall(r"^\| (?!`|-)(.+?) \| ", section, re.MULTILINE)

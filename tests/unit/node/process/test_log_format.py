@@ -104,7 +104,7 @@ def test_the_processes_of_a_node_rotate_their_log_if_the_starter_names_it(tmp_pa
     program = """
 import logging, os, sys
 from klamm.node.process import log_format
-from klamm.transport import log_rotation
+from klamm.base import log_rotation
 log_rotation.LOG_BYTES_MAX = 1_000
 log_format.log_to_stderr("broker-1", "INFO")
 log = logging.getLogger("klamm").info
