@@ -23,7 +23,7 @@ from ..transport.tls.certificates import Certificates
 from .components import BrokerComponents, GrpcServices
 from .listeners import ListenerConfig
 from .replication.streams.service import ReplicationServicer
-from .rpc.cut_off_guard import CutOffGuard
+from .rpc.isolation_guard import IsolationGuard
 from .rpc.memory_guard import MemoryGuard
 from .settings.config import BrokerConfig
 
@@ -89,9 +89,9 @@ class GrpcPorts:
 
     def _guards(self, components: BrokerComponents, services: GrpcServices) -> list[grpc.aio.ServerInterceptor]:
         memory = components.service.memory
-        # CutOffGuard must come first: it checks every call, while the others cache the handlers behind them.
+        # IsolationGuard must come first: it checks every call, while the others cache the handlers behind them.
         guards: list[grpc.aio.ServerInterceptor] = [
-            CutOffGuard(components.cut_off.refuses_clients),
+            IsolationGuard(components.isolation.refuses_clients),
             MemoryGuard(memory),
         ]
         if services.logins.asks:

@@ -44,7 +44,7 @@ class Readiness:
             return f"the broker's state is: {lifecycle.state.value}"
         if not image.is_active(broker_id):
             return "the controllers have fenced the broker"
-        if self._components.cut_off.is_cut_off():
+        if self._components.isolation.is_isolated():
             return f"the broker is cut off: it has heard no active controller for {lifecycle.heartbeats.silent_s:.0f} s"
         if not self._workers.are_serving:
             return "workers are starting: they load their logs or wait for the controllers"

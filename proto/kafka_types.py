@@ -58,7 +58,7 @@ class ReconnectError(WireError):
     """Raised by a handler to close the connection: no response would make this client try again."""
 
 
-class ConnectionCutError(WireError):
+class ConnectionDropError(WireError):
     """A fault in a test cluster closes the connection in place of a response."""
 
 

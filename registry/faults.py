@@ -21,7 +21,7 @@ from ..faults.agent.agent import ActiveFault, Agent
 from ..faults.fault_rule import FaultRule
 from ..faults.registry_apis import REGISTRY_ID, registry_api_of, status_of, topic_of
 from ..faults.seen_request import SeenPartition, SeenRequest
-from ..proto.kafka_types import ConnectionCutError
+from ..proto.kafka_types import ConnectionDropError
 
 _BODY_BYTES_MAX: Final = 64 << 20
 """Larger than the registry's own limit, so that it refuses a body that was truncated here."""
@@ -62,7 +62,7 @@ class _FaultyApp:
                 status, headers, body = served.result()
                 await send({"type": "http.response.start", "status": status, "headers": headers})
                 await send({"type": "http.response.body", "body": body})
-        except ConnectionCutError:
+        except ConnectionDropError:
             # ASGI has no message for this. `send` is a method of uvicorn's object for the request.
             send.__self__.transport.abort()  # type: ignore[attr-defined]
             await left

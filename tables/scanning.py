@@ -246,8 +246,8 @@ class Scan:
         total = length_of(self.ranges)
         before = 0  # the number of offsets in the earlier partitions
         for name, (start, end) in self.ranges.items():
-            cuts = [min(end, start + max(0, total * number // n - before)) for number in range(n + 1)]
-            for part, first, last in zip(parts, cuts, cuts[1:], strict=False):
+            bounds = [min(end, start + max(0, total * number // n - before)) for number in range(n + 1)]
+            for part, first, last in zip(parts, bounds, bounds[1:], strict=False):
                 if first < last:
                     part[name] = first, last
             before += end - start

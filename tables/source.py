@@ -197,7 +197,7 @@ def read_ranges(
                 source.pause(partition)
                 del positions[partition]
             if offset > ends[partition] and batch is not None:
-                batch = _cut_at(batch, partition, ends[partition])
+                batch = _trim_to(batch, partition, ends[partition])
         if batch is not None and batch.num_rows:
             yield batch
 
@@ -222,7 +222,7 @@ def within(times: range | None, batches: Iterable[pa.RecordBatch]) -> Iterator[p
             yield batch.filter(is_within)
 
 
-def _cut_at(batch: pa.RecordBatch, partition: TopicPartition, end: int) -> pa.RecordBatch:
+def _trim_to(batch: pa.RecordBatch, partition: TopicPartition, end: int) -> pa.RecordBatch:
     """Drops the rows of one partition from the offset `end` on."""
     is_elsewhere = pc.not_equal(batch["_partition"], partition.partition)
     return batch.filter(pc.or_(is_elsewhere, pc.less(batch["_offset"], end)))

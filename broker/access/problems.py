@@ -31,8 +31,8 @@ def hide_groups(report: ProblemReport, sees_group: Callable[[str], bool] | None)
     if sees_group is None:
         return
     for problem in (*report.problems, *report.events):
-        may_be_cut = len(problem.group_id) >= GROUP_ID_LENGTH_MAX  # then the permission cannot be checked
-        if problem.group_id and (may_be_cut or not sees_group(problem.group_id)):
+        may_be_truncated = len(problem.group_id) >= GROUP_ID_LENGTH_MAX  # then the permission cannot be checked
+        if problem.group_id and (may_be_truncated or not sees_group(problem.group_id)):
             problem.group_id = ""
             problem.message = _hidden_message(problem, "group")
 

@@ -58,31 +58,31 @@ class PeerLinks:
         """Calls back when a new connection to a broker works, with the time since which the old one is silent."""
         self._on_new_connection = callback
 
-    def cut_brokers(self) -> dict[BrokerId, int]:
+    def broken_links(self) -> dict[BrokerId, int]:
         """Returns the active brokers whose link to this one is cut, with the time when the probes began to fail.
 
         A cut at either end counts, because a firewall may block a follower's connections and let its leader's pass.
         """
         now_ms = self._now_ms()
-        cuts = {link.node: self._table.cut_at_either_end(link, now_ms) for link in self._active_links()}
-        return {BrokerId(node.node_id): cut.since_ms for node, cut in cuts.items() if cut is not None}
+        breaks = {link.node: self._table.break_at_either_end(link, now_ms) for link in self._active_links()}
+        return {BrokerId(node.node_id): broken.since_ms for node, broken in breaks.items() if broken is not None}
 
     # --- for elections ---------------------------------------------------------------------------------------
 
     def reach(self) -> Reach:
         """Returns whom this broker cannot reach, and whom it can."""
         links = self._active_links()
-        cuts_ms = {BrokerId(link.node.node_id): link.cut_ms for link in links if link.cut_ms is not None}
-        if not cuts_ms:
+        breaks_ms = {BrokerId(link.node.node_id): link.broken_ms for link in links if link.broken_ms is not None}
+        if not breaks_ms:
             return Reach()
         # The fault may be this broker's own, so an answer from before the cut says nothing about a possible successor.
-        latest_cut_ms = max(cuts_ms.values())
+        latest_break_ms = max(breaks_ms.values())
         reachable = [
             BrokerId(link.node.node_id)
             for link in links
-            if link.state is LinkState.ANSWERING and (link.passed_large_ms or 0) >= latest_cut_ms
+            if link.state is LinkState.ANSWERING and (link.passed_large_ms or 0) >= latest_break_ms
         ]
-        return Reach(tuple(sorted(cuts_ms)), tuple(sorted(reachable)))
+        return Reach(tuple(sorted(breaks_ms)), tuple(sorted(reachable)))
 
     def fill(self, heartbeat: BrokerHeartbeat) -> None:
         """Adds this broker's reach and its report to a heartbeat."""
@@ -124,11 +124,11 @@ class PeerLinks:
             for broker_id in self._fellow_replicas(set(self.reach().unreachable)):
                 self.suspect(broker_id)
 
-    def _fellow_replicas(self, cut: set[BrokerId]) -> set[BrokerId]:
+    def _fellow_replicas(self, broken: set[BrokerId]) -> set[BrokerId]:
         """Returns the possible successors of the cut brokers. This visits all partitions, so the result is kept."""
         image = self._image()
-        if self._fellows is None or self._fellows[0] is not image or self._fellows[1] != cut:
-            self._fellows = (image, cut, fellow_replicas(image, BrokerId(self._table.node.node_id), cut))
+        if self._fellows is None or self._fellows[0] is not image or self._fellows[1] != broken:
+            self._fellows = (image, broken, fellow_replicas(image, BrokerId(self._table.node.node_id), broken))
         return self._fellows[2]
 
     def _active_links(self) -> list[Link]:
@@ -140,13 +140,13 @@ class PeerLinks:
         ]
 
 
-def fellow_replicas(image: MetadataImage, broker_id: BrokerId, cut: Collection[BrokerId]) -> set[BrokerId]:
-    """Returns the other brokers that share a partition both with this one and with one of those in `cut`."""
+def fellow_replicas(image: MetadataImage, broker_id: BrokerId, broken: Collection[BrokerId]) -> set[BrokerId]:
+    """Returns the other brokers that share a partition both with this one and with one of those in `broken`."""
     fellows: set[BrokerId] = set()
     for _, partition in image.partitions():
-        if broker_id in partition.replicas and any(replica in cut for replica in partition.replicas):
+        if broker_id in partition.replicas and any(replica in broken for replica in partition.replicas):
             fellows.update(partition.replicas)
-    return fellows - {broker_id, *cut}
+    return fellows - {broker_id, *broken}
 
 
 def _broker(broker_id: BrokerId) -> Node:

@@ -22,7 +22,7 @@ from ...faults.seen_request import SeenRequest
 from ...proto import broker_pb2
 from ...proto.client_warnings.libraries import SDK_SOFTWARE
 from ...proto.errors import ErrorCode
-from ...proto.kafka_types import ConnectionCutError
+from ...proto.kafka_types import ConnectionDropError
 from ...transport.ended_calls import end_call
 from ..access.view import ClientView
 from ..replication.partition_request import ProduceOutcome
@@ -36,9 +36,9 @@ from .grpc_messages import APIS, GrpcApi
 from .plain_calls import AcknowledgeCall, WholeCall
 
 type _Call = UnaryCall | ProduceCall | WholeCall | AcknowledgeCall
-_CUT: Final[Outcomes] = (ProduceOutcome(ErrorCode.NETWORK_EXCEPTION),)
-_CUT_RESPONSE: Final = broker_pb2.ProduceResponse()
-"""These two stand for `ConnectionCutError`, so that it waits in line behind the responses of a produce stream."""
+_DROP: Final[Outcomes] = (ProduceOutcome(ErrorCode.NETWORK_EXCEPTION),)
+_DROP_RESPONSE: Final = broker_pb2.ProduceResponse()
+"""These two stand for `ConnectionDropError`, so that it waits in line behind the responses of a produce stream."""
 
 
 class ServiceWithFaults(BrokerService):
@@ -80,8 +80,8 @@ class ServiceWithFaults(BrokerService):
         """Returns the response under the faults, or ends the call."""
         try:
             response = await self.serve(self._agent.stream(), api, call, client, context)
-        except ConnectionCutError:
-            await cut(context)
+        except ConnectionDropError:
+            await drop_connection(context)
         if isinstance(response, EndedCall):
             await end_call(context, response.status, response.message, response.metadata)
         return response
@@ -126,7 +126,7 @@ class ServiceWithFaults(BrokerService):
     @override
     async def Produce(self, request: broker_pb2.ProduceRequest, context: Context) -> broker_pb2.ProduceResponse:
         response = await super().Produce(request, context)
-        return await cut(context) if response is _CUT_RESPONSE else response
+        return await drop_connection(context) if response is _DROP_RESPONSE else response
 
     @override
     async def ProduceStream(
@@ -135,7 +135,7 @@ class ServiceWithFaults(BrokerService):
         responses = cast(AsyncGenerator[broker_pb2.ProduceResponse], super().ProduceStream(requests, context))
         async with aclosing(responses):
             async for response in responses:
-                yield await cut(context) if response is _CUT_RESPONSE else response
+                yield await drop_connection(context) if response is _DROP_RESPONSE else response
 
     @override
     def _appender_for(self, client: ClientView, context: Context, /) -> Append:
@@ -148,7 +148,7 @@ class ServiceWithFaults(BrokerService):
         self, stream: Stream, append: Append, client: ClientView, context: Context, request: broker_pb2.ProduceRequest
     ) -> Awaitable[Outcomes]:
         response = self.serve(stream, "Produce", ProduceCall(request, append, self._refuse_batch), client, context)
-        task = start_awaited(_or_cut(response))
+        task = start_awaited(_or_drop(response))
         task.add_done_callback(lambda _: response.cancel())  # also if the task is cancelled before its first step
         return task
 
@@ -159,16 +159,16 @@ class ServiceWithFaults(BrokerService):
     def _produce_response(
         self, client: ClientView, request: broker_pb2.ProduceRequest, outcomes: Outcomes
     ) -> broker_pb2.ProduceResponse:
-        return _CUT_RESPONSE if outcomes is _CUT else super()._produce_response(client, request, outcomes)
+        return _DROP_RESPONSE if outcomes is _DROP else super()._produce_response(client, request, outcomes)
 
 
-async def _or_cut(response: Awaitable[Outcomes]) -> Outcomes:
+async def _or_drop(response: Awaitable[Outcomes]) -> Outcomes:
     try:
         return await response
-    except ConnectionCutError:
-        return _CUT
+    except ConnectionDropError:
+        return _DROP
 
 
-async def cut(context: Context) -> NoReturn:
+async def drop_connection(context: Context) -> NoReturn:
     """Ends a call as a broken connection would."""
     await end_call(context, grpc.StatusCode.UNAVAILABLE, "a test has closed the connection")

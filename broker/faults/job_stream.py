@@ -48,7 +48,7 @@ class JobStream:
     async def responses(self, requests: AsyncIterator[pb.TakeJobsRequest]) -> AsyncGenerator[pb.TakeJobsResponse]:
         """Yields the responses for the client.
 
-        :raises ConnectionCutError, EndedCall: a fault or the real service has ended the stream
+        :raises ConnectionDropError, EndedCall: a fault or the real service has ended the stream
         """
         tasks = [start_awaited(self._read_client(requests)), start_awaited(self._read_service())]
         for task in tasks:

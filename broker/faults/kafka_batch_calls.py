@@ -12,7 +12,7 @@ from ...faults.fault_rule import FaultRule
 from ...faults.seen_request import SeenPartition, SeenRequest
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import Offset
-from ...proto.kafka_types import ConnectionCutError, WireReader
+from ...proto.kafka_types import ConnectionDropError, WireReader
 from ...proto.records.batch import Buffer
 from ..access.partitions import with_refused
 from ..kafka.context import RequestContext
@@ -111,7 +111,7 @@ class ProduceCall(_BatchCall):
 
     def _close_if_no_response(self, error: ErrorCode) -> None:
         if self._request.acks == 0:
-            raise ConnectionCutError(f"produce with acks=0 failed: {error.name}")  # Kafka's only way to say so
+            raise ConnectionDropError(f"produce with acks=0 failed: {error.name}")  # Kafka's only way to say so
 
     def _write(self, outcomes: Sequence[ProduceOutcome]) -> Parts:
         return produce.write_response(self._context, self._request, self._names, outcomes)

@@ -7,12 +7,12 @@ from typing import Any, cast, override
 
 from ...faults.agent.agent import Agent
 from ...proto import records_pb2 as pb
-from ...proto.kafka_types import ConnectionCutError
+from ...proto.kafka_types import ConnectionDropError
 from ...transport.ended_calls import end_call, read
 from ..rpc.errors import Context
 from ..rpc.records import RecordsService
 from .grpc_context import DetachedContext, EndedCall
-from .grpc_service import ServiceWithFaults, cut
+from .grpc_service import ServiceWithFaults, drop_connection
 from .job_stream import JobStream
 from .plain_calls import WholeCall, publish_call, read_call
 
@@ -50,8 +50,8 @@ class RecordsWithFaults(RecordsService):
             response = await self._faults.serve(
                 self._agent.stream(), api, call, self._broker.parts.seen_by(context), context
             )
-        except ConnectionCutError:
-            await cut(context)
+        except ConnectionDropError:
+            await drop_connection(context)
         if isinstance(response, EndedCall):
             await end_call(context, response.status, response.message, response.metadata)
         return response
@@ -73,7 +73,7 @@ class RecordsWithFaults(RecordsService):
                 async with aclosing(responses):
                     async for response in responses:
                         yield response
-        except ConnectionCutError:
-            await cut(context)
+        except ConnectionDropError:
+            await drop_connection(context)
         except EndedCall as ended:
             await end_call(context, ended.status, ended.message, ended.metadata)

@@ -20,7 +20,7 @@ from ...node.process.memory_scale import MEMORY_SCALE
 from ...node.security.rates import SampledRate
 from ..access.long_requests import LongRequests
 from ..access.unsent_responses import UnsentResponses
-from ..detection.cut_off import CUT_OFF
+from ..detection.isolation import ISOLATED
 from ..listeners import QUEUED_REQUEST_BYTES, KafkaConfig
 
 logger = logging.getLogger(__name__)
@@ -90,7 +90,7 @@ class ConnectionLimits:
         self._waiting: dict[str, dict[LimitedConnection, None]] = {}  # for that memory, by user, the oldest first
         self._sweep: asyncio.TimerHandle | None = None
         self._is_stopped = False
-        self._is_cut_off: Callable[[], bool] = lambda: False
+        self._is_isolated: Callable[[], bool] = lambda: False
         self.long_requests = LongRequests(self.places)  # until `start` brings the shared one
 
     def reconfigure(self, config: KafkaConfig) -> None:
@@ -107,11 +107,11 @@ class ConnectionLimits:
         self._rates = {name: self._rates.get(name) or SampledRate() for name in self._rates_max}
 
     def start(
-        self, unsent_responses: UnsentResponses, long_requests: LongRequests, is_cut_off: Callable[[], bool]
+        self, unsent_responses: UnsentResponses, long_requests: LongRequests, is_isolated: Callable[[], bool]
     ) -> None:
         """Begins to close idle connections. The arguments are shared with the rest of the broker."""
         self._unsent_responses = unsent_responses
-        self._is_cut_off = is_cut_off
+        self._is_isolated = is_isolated
         self.long_requests = long_requests
         long_requests.places.append(self.places)
         self._schedule_sweep()
@@ -157,8 +157,8 @@ class ConnectionLimits:
         """
         if self._is_stopped:
             return "the broker is shutting down"
-        if self._is_cut_off():
-            return CUT_OFF
+        if self._is_isolated():
+            return ISOLATED
         is_full = len(self.connections) + more > self._config.connections_max
         # Only `identified` makes the room, so that a client which is then refused closes nobody's connection.
         # All that are on their way count for this host, which limits the handshakes beyond max.connections.

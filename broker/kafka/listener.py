@@ -83,17 +83,17 @@ class KafkaListener:
         self,
         broker: BrokerContext,
         *,
-        is_cut_off: Callable[[], bool] = lambda: False,
+        is_isolated: Callable[[], bool] = lambda: False,
         long_requests: LongRequests | None = None,
     ) -> None:
         """Begins to accept connections.
 
-        :param is_cut_off: new connections are refused while this returns True.
+        :param is_isolated: new connections are refused while this returns True.
         :param long_requests: shared with the gRPC listeners, so that a user's pause applies to both protocols.
         :raises KafkaError: another process has taken a port since `bind`.
         """
         self.broker = broker
-        self.limits.start(broker.unsent_responses, long_requests or LongRequests(), is_cut_off)
+        self.limits.start(broker.unsent_responses, long_requests or LongRequests(), is_isolated)
         for listener in self._config.listeners:
             try:
                 for bound in self._sockets[listener.name]:

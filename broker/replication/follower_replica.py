@@ -15,7 +15,7 @@ from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.errors import DiskFullError
 from ..log.storage.rolling import Rolling
 from ..log.upkeep.log_repair import LogRepair
-from ..log.views.checkpoints import prepare_cut
+from ..log.views.checkpoints import prepare_truncation
 from ..log.views.compaction import compaction_marks
 from ..log.views.layout import gauge_of, has_batches
 from ..log.views.producers import forget_stable_transactions, producer_count
@@ -65,8 +65,10 @@ class FollowerReplica:
         if isinstance(action, AppendRecords) and (checks.is_compacted or checks.compaction.is_concerned(data)):
             action = checks.compaction.check(action, data)
         if isinstance(action, (TruncateTo, StartOverAt)):
-            action = checks.guard.check_cut(action, response, data, keeps_copy=checks.compaction.keeps_copy)
-        if isinstance(action, TruncateTo) and self._must_wait_to_cut(action.offset, response.log_start_offset, checks):
+            action = checks.guard.check_truncation(action, response, data, keeps_copy=checks.compaction.keeps_copy)
+        if isinstance(action, TruncateTo) and self._must_wait_to_truncate(
+            action.offset, response.log_start_offset, checks
+        ):
             return None
         old_high_watermark = self._state.high_watermark
         if isinstance(action, AppendRecords):
@@ -178,7 +180,7 @@ class FollowerReplica:
         if self._log.latest_epoch is None and self._log.log_end_offset > 0:
             self._log.assign_epoch(leader_epoch, self._log.log_end_offset)
 
-    def _must_wait_to_cut(self, offset: Offset, leader_start_offset: Offset, checks: Checks) -> bool:
+    def _must_wait_to_truncate(self, offset: Offset, leader_start_offset: Offset, checks: Checks) -> bool:
         """Returns True if `_remove_diverged_records` needs a new checkpoint, which must not hold up the event loop."""
         if offset >= self._log.log_end_offset:
             # Only the log start and the epochs change. With the new log start, the leader would accept this position
@@ -187,7 +189,7 @@ class FollowerReplica:
         hides_records = offset == leader_start_offset and not self._must_copy_again(offset, checks)
         if hides_records:
             self._state.set_high_watermark(max(self._state.high_watermark, offset))
-        return prepare_cut(self._log, offset, hides_records=hides_records)
+        return prepare_truncation(self._log, offset, hides_records=hides_records)
 
     def _must_copy_again(self, offset: Offset, checks: Checks) -> bool:
         return not checks.is_electable and offset < compaction_marks(self._log).compacted_below

@@ -45,7 +45,7 @@ from .rules.follower import (
     StartOverAt,
     StopFollowing,
     TruncateTo,
-    guard_cut,
+    guard_truncation,
     judge_log_start,
 )
 
@@ -194,7 +194,7 @@ class ReplicaGuard:
 
     # --- what the leader answers -----------------------------------------------------------------------------
 
-    def check_cut(
+    def check_truncation(
         self,
         action: TruncateTo | StartOverAt,
         response: LeaderResponse,
@@ -221,7 +221,7 @@ class ReplicaGuard:
             set_aside=self._set_aside,
         )
         explanation = _explanation_of(data)
-        verdict = guard_cut(action, log, response, explanation, standing)
+        verdict = guard_truncation(action, log, response, explanation, standing)
         if isinstance(verdict, StopFollowing):
             self._stop(verdict, response)
         elif isinstance(verdict, SetAsideFirst):

@@ -7,7 +7,7 @@ from ...proto.identifiers import BrokerId
 from ..detection.peer_links import PeerLinks
 from .leader_replica import LeaderReplica
 from .partitions import Partitions
-from .rules.leader import NO_CUTS, CutBrokers
+from .rules.leader import NO_BROKEN_LINKS, BrokenLinks
 
 
 class LeaderTicks:
@@ -27,17 +27,19 @@ class LeaderTicks:
         """Ticks the leaders, and asks for probes of the followers that they are waiting for."""
         if not self._unsettled:
             return
-        cut = self._peer_links.cut_brokers() if self._partitions.config.drops_cut_followers else NO_CUTS
+        broken = (
+            self._peer_links.broken_links() if self._partitions.config.drops_unreachable_followers else NO_BROKEN_LINKS
+        )
         overdue: set[BrokerId] = set()
-        await one_by_one(partial(self._tick_leader, now_ms, cut, overdue), tuple(self._unsettled))
+        await one_by_one(partial(self._tick_leader, now_ms, broken, overdue), tuple(self._unsettled))
         for broker_id in sorted(overdue):
             self._peer_links.suspect(broker_id)
 
-    def _tick_leader(self, now_ms: int, cut: CutBrokers, overdue: set[BrokerId], leader: LeaderReplica) -> None:
+    def _tick_leader(self, now_ms: int, broken: BrokenLinks, overdue: set[BrokerId], leader: LeaderReplica) -> None:
         partition = self._partitions.by_key.get(leader.key)
         if partition is None or partition.leader is not leader or leader.state.settled:
             del self._unsettled[leader]
             leader.ticks_ended()
         elif partition.failure is None:  # a suspended leader would think that its followers lag
-            leader.ticked(now_ms, cut)
+            leader.ticked(now_ms, broken)
             overdue.update(leader.state.overdue_followers(now_ms))

@@ -13,7 +13,7 @@ from ...proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ...transport.cancellation import end_tasks
 from ..coordination.metadata_refresh import MetadataRefresh
 from .authors import Authors
-from .cut_batches import CutBatches
+from .sliced_batches import SlicedBatches
 from .state_writer import StateWriter
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class ShareContext:
         self.clock = clock
         self.metadata_refresh = MetadataRefresh(image, submit)
         self.writer = StateWriter(store, self._start)
-        self.cut_batches = CutBatches()
+        self.sliced_batches = SlicedBatches()
         # The numbers of records since the broker started.
         self.acknowledged: Counter[AcknowledgeType] = Counter()
         self.expired_locks = 0

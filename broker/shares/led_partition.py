@@ -89,7 +89,7 @@ class LedPartition:
             is_confirmed=context.replicas.reader.is_confirmed,
             on_change=self.changed,
         )
-        self.reader: Final = ShareReader(context.replicas.reader, partition, context.cut_batches, self.changed)
+        self.reader: Final = ShareReader(context.replicas.reader, partition, context.sliced_batches, self.changed)
         self.claims: Final = Claims(context, group_id, partition, self.reader)
         self.members: Final[dict[AttachedMember, None]] = {}
         self.waiting: Final[dict[AttachedMember, None]] = {}  # the one that has waited longest is first

@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from ..peers.forwarder import Forwarder
     from ..replication.fetch import Reader
     from ..replication.partition import Partition
-    from .cut_batches import CutBatches
+    from .sliced_batches import SlicedBatches
 
 READ_BYTES_MAX: Final = 1024 * 1024
 """For one read; the first batch is read even if it is larger."""
-_CUT_BYTES_MIN: Final = 4096
+_SLICE_BYTES_MIN: Final = 4096
 """A smaller batch is sent uncut."""
 _COPIED_BYTES: Final = 128 * 1024
 _COPIED_RECORDS_MAX: Final = 500
@@ -62,14 +62,16 @@ def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
 class ShareReader:
     """One per share partition."""
 
-    def __init__(self, reader: Reader, partition: Partition, cut: CutBatches, on_read: Callable[[], None]) -> None:
+    def __init__(
+        self, reader: Reader, partition: Partition, sliced: SlicedBatches, on_read: Callable[[], None]
+    ) -> None:
         """`on_read` is called when a thread has read records for which `read` has returned None."""
         self._on_read = on_read
         self._reads = DeferredReads()
         self._reading: asyncio.Future[None] | None = None
         self._reader = reader
         self._partition = partition
-        self._cut = cut
+        self._sliced = sliced
         self._is_committed_only = False
         self._record_bytes = 256  # the average of the last read
         self._batch_bytes = 0  # the size of its last batch
@@ -97,7 +99,7 @@ class ShareReader:
 
     def forget(self) -> None:
         """Frees the batch that is kept for further excerpts."""
-        self._cut.discard(self)
+        self._sliced.discard(self)
 
     def read(
         self,
@@ -114,7 +116,7 @@ class ShareReader:
         Returns None if there is nothing now, or nothing that fits. Unless `may_wait` is False, it also returns None
         while a thread reads old records.
         """
-        kept = self._cut.get(self)
+        kept = self._sliced.get(self)
         if kept is not None and kept.header.base_offset <= offset <= kept.header.last_offset:
             fits = min_one_batch or len(kept.batch) <= max_bytes
             return _read_of_kept(offset, kept) if fits else None
@@ -180,11 +182,11 @@ class ShareReader:
 
     def _part_of(self, header: RecordBatchHeader, batch: Buffer, first_offset: int, last_offset: int) -> Buffer:
         is_most = 2 * (last_offset - first_offset) >= header.last_offset_delta
-        if not is_most and _CUT_BYTES_MIN <= header.size_bytes <= RECORDS_BYTES_MAX:
-            kept = self._cut.get(self)
+        if not is_most and _SLICE_BYTES_MIN <= header.size_bytes <= RECORDS_BYTES_MAX:
+            kept = self._sliced.get(self)
             if kept is None or kept.header != header:
                 kept = BatchExcerpts(batch, header)
-                self._cut.put(self, kept)
+                self._sliced.put(self, kept)
             batch = kept.excerpt(first_offset, last_offset)
         if last_offset == header.last_offset:
             self.forget()

@@ -42,9 +42,9 @@ def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
     if unclean == NO_LEADER_EPOCH:
         return logs
     # Only a log that knows the epoch of that election, or a later one, shows where it has cut the history.
-    cuts = [log.start_of(unclean) for log in logs.values() if log.newest_epoch >= unclean]
+    truncations = [log.start_of(unclean) for log in logs.values() if log.newest_epoch >= unclean]
     return {
-        replica: log.truncated(min(cuts, default=log.log_end_offset))._replace(high_watermark=0, missing_up_to=0)
+        replica: log.truncated(min(truncations, default=log.log_end_offset))._replace(high_watermark=0, missing_up_to=0)
         if is_overruled(partition, replica, log)
         else log
         for replica, log in logs.items()

@@ -27,7 +27,7 @@ class Reachability:
         self.unreachable = frozenset().union(*(failed for _, failed in self._probes.values()))
         return True
 
-    def cut_off_from(self, broker_id: int, among: Iterable[BrokerId]) -> list[BrokerId]:
+    def unable_to_reach(self, broker_id: int, among: Iterable[BrokerId]) -> list[BrokerId]:
         """Returns the brokers that cannot reach this one."""
         return [prober for prober in among if prober in self._probes and broker_id in self._probes[prober][1]]
 
@@ -40,14 +40,14 @@ class Reachability:
         leadership never goes back and forth while the network stays as it is.
         """
         followers = [replica for replica in partition.replicas if replica != leader and replica in live.active]
-        cut_off = self.cut_off_from(leader, followers)
-        with_leader = live.node_count([leader, *(replica for replica in followers if replica not in cut_off)])
+        blocked = self.unable_to_reach(leader, followers)
+        with_leader = live.node_count([leader, *(replica for replica in followers if replica not in blocked)])
         if with_leader >= max(min_insync_replicas, 2):
             return []
         return [
             replica
-            for replica in cut_off
+            for replica in blocked
             if (replica in partition.isr or replica in partition.eligible_leader_replicas)
-            and live.node_count([replica, *(prober for prober in cut_off if replica in self._probes[prober][0])])
+            and live.node_count([replica, *(prober for prober in blocked if replica in self._probes[prober][0])])
             >= max(min_insync_replicas, 2)
         ]

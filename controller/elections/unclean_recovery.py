@@ -391,7 +391,7 @@ class UncleanRecovery:
     def _show_unreachable(self, unreachable: Iterable[int]) -> None:
         findings = []
         for broker_id in unreachable:
-            message = why_it_is_unreachable(self._reachability.cut_off_from(broker_id, self._image.brokers))
+            message = why_it_is_unreachable(self._reachability.unable_to_reach(broker_id, self._image.brokers))
             findings.append(Finding(ProblemKind.LEADER_UNREACHABLE, message, broker_id=broker_id))
         self._problems.update(self, findings)
 

@@ -65,10 +65,10 @@ def what_may_be_lost(absent: Sequence[int]) -> str:
     )
 
 
-def why_it_is_unreachable(cut_off: Sequence[int]) -> str:
+def why_it_is_unreachable(blocked: Sequence[int]) -> str:
     """Says who cannot reach a broker, and what to do."""
     return (
-        f"It reaches the controllers, but {brokers_in_words(cut_off)} cannot reach it. It hands over a partition only "
+        f"It reaches the controllers, but {brokers_in_words(blocked)} cannot reach it. It hands over a partition only "
         "if too few followers reach it, and another replica can lead without a loss. Check the network and its MTU, "
         "and the address that it advertises to other brokers."
     )

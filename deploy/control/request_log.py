@@ -42,7 +42,7 @@ class RequestLog:
         self.count += 1
         return True
 
-    def cut_short(self, id_prefix: str) -> list[SeenRequest]:
+    def interrupted(self, id_prefix: str) -> list[SeenRequest]:
         """Returns final reports for the pending requests of a broker that has ended, and so will never answer them."""
         self._forgotten = {request_id for request_id in self._forgotten if not request_id.startswith(id_prefix)}
         return [

@@ -250,7 +250,7 @@ class ControlServer:
         if link.broker_id is None:
             return
         prefix = id_prefix(link.broker_id, link.pid)
-        for request in self._log.cut_short(prefix):
+        for request in self._log.interrupted(prefix):
             self._record(request)
         for fault in self._faults.listed:
             fault.held = {key: request for key, request in fault.held.items() if not key.startswith(prefix)}

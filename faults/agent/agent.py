@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from ...base.background import start_awaited, start_task
 from ...proto.errors import KafkaError
-from ...proto.kafka_types import ConnectionCutError
+from ...proto.kafka_types import ConnectionDropError
 from ...transport.cancellation import end_tasks
 from ..api_errors import error_in_version
 from ..fault_rule import FaultRule
@@ -214,13 +214,13 @@ class Stream:
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.last: _Progress | None = None
-        self.is_cut = False  # the broker has closed the connection, not the client
+        self.is_dropped = False  # the broker has closed the connection, not the client
         self.throttle: tuple[ActiveFault, float] | None = None  # no request begins until this time
 
     def serve[Response](self, request: SeenRequest, call: Call[Response]) -> asyncio.Future[Response]:
         """Records the request, and serves it with the faults that hit it. Cancel the result if the client has left.
 
-        The result raises `ConnectionCutError` if the connection must be closed, and whatever the call raises.
+        The result raises `ConnectionDropError` if the connection must be closed, and whatever the call raises.
         """
         return Exchange(self, request, call).response
 
@@ -293,7 +293,7 @@ class Exchange[Response]:
                 self._reach(refusal)
         done_at = time.monotonic()
         if self._ahead is not None and not await self._ahead.answered:
-            raise self._lose("response_lost" if self._stream.is_cut else "unanswered")
+            raise self._lose("response_lost" if self._stream.is_dropped else "unanswered")
         if not self.response.done():
             for fault in await self._hits_after_work(was_refused=refusal is not None):
                 response = await self._after_work(fault, response, done_at)
@@ -425,16 +425,16 @@ class Exchange[Response]:
             await asyncio.wait((fault.ended, *others), timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
             self.is_held = False
 
-    def _lose(self, outcome: Outcome) -> ConnectionCutError:
+    def _lose(self, outcome: Outcome) -> ConnectionDropError:
         self._outcome = outcome
-        return ConnectionCutError(f"a test has aimed {self.request.fault or 'a fault'} at it")
+        return ConnectionDropError(f"a test has aimed {self.request.fault or 'a fault'} at it")
 
     async def _close_connection(self, error: Exception) -> None:
         _settle(self._progress.begun, False)
         if self._ahead is not None:
             await self._ahead.answered
         if not self.response.done():
-            self._stream.is_cut = True
+            self._stream.is_dropped = True
             self.response.set_exception(error)
         _settle(self._progress.answered, False)
 

@@ -6,7 +6,7 @@ it grows with the time that the last answers took, so that a narrow or full link
     state      when
     ANSWERING  a probe has been answered since the last miss
     SILENT     after a miss. The other node may be dead, stalled or unreachable
-    CUT        after three misses in a row, if its reports show that the other node was running during them
+    BROKEN        after three misses in a row, if its reports show that the other node was running during them
 
 Only a cut has consequences for replication. A node that is dead or stalled makes no reports, so its link stays silent,
 and its heartbeats decide what happens to it (`controller/liveness.py`).
@@ -20,7 +20,7 @@ from ...proto.links import FAILED_PROBE_MS_MAX, Failure, Node, Report
 
 PATIENCE_MS: Final = 1_000
 """How long an attempt waits on a fast link before it counts as a miss."""
-MISSES_BEFORE_CUT: Final = 3
+MISSES_BEFORE_BREAK: Final = 3
 _SMALL_PROBE_FACTOR: Final = 2
 """An attempt waits longer by this many times the duration of the last small probe, which follows the link's queue."""
 _NEXT_SIZE_FACTOR: Final = 12
@@ -46,7 +46,7 @@ class LinkState(Enum):
 
     ANSWERING = auto()
     SILENT = auto()
-    CUT = auto()
+    BROKEN = auto()
 
 
 class Target(NamedTuple):
@@ -68,11 +68,11 @@ class Link:
         self.is_refused = False  # the other machine has turned the latest attempt away, so it can be reached
         self.attempt_ms: int | None = None  # when the latest attempt began
         self.heard_ms = 0  # when a probe of any size was last answered
-        self.cut_ms: int | None = None  # when the state became CUT; None in the other states
+        self.broken_ms: int | None = None  # when the state became BROKEN; None in the other states
         self.passed_large_ms: int | None = None  # when the last large probe was answered
         self.took_ms: Final = dict.fromkeys(Size, 0)  # how long the last answer of each size took
         self._size = Size.SMALL
-        self._misses_ms: deque[int] = deque(maxlen=MISSES_BEFORE_CUT)  # when the latest attempts that count began
+        self._misses_ms: deque[int] = deque(maxlen=MISSES_BEFORE_BREAK)  # when the latest attempts that count began
         self._counted_since_ms = 0  # when the first of all attempts that count began
         self._report_before: Report | None = None  # the other node's, as known when the latest attempt began
         self._attempt_counts = True  # False if the count has begun again during the latest attempt
@@ -128,14 +128,14 @@ class Link:
         self.failure = (self.failure or first)._replace(until_ms=until_ms, only_large=only_large)
         if self.state is LinkState.ANSWERING:
             self.state = LinkState.SILENT
-        if self.state is LinkState.CUT or not self._attempt_counts:
+        if self.state is LinkState.BROKEN or not self._attempt_counts:
             return
         if not self._misses_ms:
             self._counted_since_ms = began_ms
         self._misses_ms.append(began_ms)
         if self._ran_during_misses(report):
-            self.state = LinkState.CUT
-            self.cut_ms = now_ms
+            self.state = LinkState.BROKEN
+            self.broken_ms = now_ms
 
     def _ran_during_misses(self, report: Report | None) -> bool:
         """Returns True if there are enough misses, and the other node could have answered each of them.
@@ -143,7 +143,7 @@ class Link:
         A first proof must have arrived before the last attempt began. After an outage of the whole network, a report
         can arrive while an attempt is still waiting for TCP to send its lost packet again.
         """
-        if len(self._misses_ms) < MISSES_BEFORE_CUT or report is None or self._report_before is None:
+        if len(self._misses_ms) < MISSES_BEFORE_BREAK or report is None or self._report_before is None:
             return False
         was_known_to_run = self._report_before.made_ms >= self._counted_since_ms + _RAN_MS_MIN
         had_started = report.running_since_ms <= self._misses_ms[0]
@@ -160,7 +160,7 @@ class Link:
             return
         if not (self.failure.only_large and self.is_fast):
             self.state = LinkState.SILENT
-            self.cut_ms = None
+            self.broken_ms = None
             self._count_again()
 
     def other_link_returned(self, node: Node) -> None:
@@ -181,6 +181,6 @@ class Link:
         """Returns to the state ANSWERING."""
         self.state = LinkState.ANSWERING
         self.failure = None
-        self.cut_ms = None
+        self.broken_ms = None
         self._misses_ms.clear()
         self._restarted_by.clear()

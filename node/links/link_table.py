@@ -98,7 +98,7 @@ class LinkTable:
             return 0
         if now_ms < self._wanted_until_ms.get(link.node, 0):
             interval_ms: float = FAST_INTERVAL_MS
-        elif link.state is LinkState.CUT:
+        elif link.state is LinkState.BROKEN:
             # Its broker may be fenced by now, and must not find an old cut in its way when it returns.
             interval_ms = min(SLOW_INTERVAL_MS, self._intervals_ms.get(link.node, math.inf))
         elif link.node in self._intervals_ms:
@@ -157,7 +157,7 @@ class LinkTable:
     def own_report(self, now_ms: int) -> Report:
         """Returns what this node says about itself."""
         failures = (
-            link.failure._replace(is_cut=link.state is LinkState.CUT)
+            link.failure._replace(is_cut=link.state is LinkState.BROKEN)
             for link in self.links.values()
             if link.failure is not None
         )
@@ -181,9 +181,9 @@ class LinkTable:
         """Returns the newest report of another node, if there is one."""
         return self._reports.report_of(node)
 
-    def cut_at_either_end(self, link: Link, now_ms: int) -> Failure | None:
+    def break_at_either_end(self, link: Link, now_ms: int) -> Failure | None:
         """Returns the failed probes that have cut a link: this node's own, or those in a fresh report of the other."""
-        if link.state is LinkState.CUT:
+        if link.state is LinkState.BROKEN:
             return link.failure
         report = self.report_of(link.node)
         if report is None or now_ms - report.made_ms > SLOW_INTERVAL_MS:

@@ -105,8 +105,8 @@ async def back_up(
         logs, unreadable = await _logs(reader, watch, [*chain.from_iterable(sources.values()), *chosen])
 
         comparable = [topic for topic in chosen if not topic.delays_for and topic.name in logs]
-        cut_back, unchecked = await compare(archive, before, uncommitted, comparable, logs, watch)
-        before, copied.renamed = with_new_names(before, chosen, cut_back)
+        truncated, unchecked = await compare(archive, before, uncommitted, comparable, logs, watch)
+        before, copied.renamed = with_new_names(before, chosen, truncated)
         if not topics:
             copied.hidden_topics = hidden_topics
             copied.hidden_groups = 0 if cut is None else cut.hidden_groups

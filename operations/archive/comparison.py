@@ -38,7 +38,7 @@ async def compare(
     follow a transaction that is still open.
     """
     archived = {} if before is None else {topic.topic_id: topic for topic in before.topics}
-    cut_back = set()
+    truncated = set()
     unchecked = {}
     for topic in topics:
         known = archived.get(str(topic.topic_id))
@@ -46,14 +46,14 @@ async def compare(
             continue
         try:
             async with watch.until_deleted(topic):
-                if await _was_cut_back(archive, known, consumer, logs[topic.name]):
-                    cut_back.add(str(topic.topic_id))
+                if await _was_truncated(archive, known, consumer, logs[topic.name]):
+                    truncated.add(str(topic.topic_id))
         except KafkaError as error:
             unchecked[topic.name] = error
-    return cut_back, unchecked
+    return truncated, unchecked
 
 
-async def _was_cut_back(archive: Archive, known: ArchivedTopic, consumer: AsyncConsumer, logs: Logs) -> bool:
+async def _was_truncated(archive: Archive, known: ArchivedTopic, consumer: AsyncConsumer, logs: Logs) -> bool:
     """Compares the last record of each partition. Where there is none to compare, its leader epoch decides: compaction
     may have removed it, or the new history has a marker in its place."""
     lasts = {

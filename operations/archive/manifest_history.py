@@ -29,15 +29,15 @@ def _created_again(before: Manifest, topics: list[TopicInfo]) -> dict[str, str]:
 
 
 def with_new_names(
-    before: Manifest | None, topics: list[TopicInfo], cut_back: Collection[str]
+    before: Manifest | None, topics: list[TopicInfo], truncated: Collection[str]
 ) -> tuple[Manifest | None, dict[str, str]]:
     """Renames the saved topics whose names now belong to other topics. Returns the manifest, and the new names.
 
-    :param cut_back: the ids of topics that have lost saved records. Their copies count as other topics too.
+    :param truncated: the ids of topics that have lost saved records. Their copies count as other topics too.
     """
     if before is None:
         return None, {}
-    earlier = [replace(topic, topic_id="") if topic.topic_id in cut_back else topic for topic in before.topics]
+    earlier = [replace(topic, topic_id="") if topic.topic_id in truncated else topic for topic in before.topics]
     names = _created_again(replace(before, topics=earlier), topics)
     renamed = replace(
         before,

@@ -42,7 +42,7 @@ def snapshot_of(row: ShareRow) -> ShareSnapshot:
     )
 
 
-def cut_off(snapshot: ShareSnapshot, end_offset: int) -> ShareSnapshot:
+def trimmed(snapshot: ShareSnapshot, end_offset: int) -> ShareSnapshot:
     """Forgets the jobs from this offset on, which the backup lacks. Pure."""
     ranges = (span._replace(last_offset=min(span.last_offset, end_offset - 1)) for span in snapshot.ranges)
     kept = tuple(span for span in ranges if span.first_offset < end_offset)
@@ -71,7 +71,7 @@ async def restore_share_groups(
         }
         try:
             if snapshots:
-                within = {name: cut_off(snapshot, logs[name].stop) for name, snapshot in snapshots.items()}
+                within = {name: trimmed(snapshot, logs[name].stop) for name, snapshot in snapshots.items()}
                 await admin.alter_share_group_offsets(group_id, within)
                 starts += [(group_id, name, snapshot.start_offset) for name, snapshot in snapshots.items()]
                 restored.groups += 1

@@ -61,10 +61,10 @@ class Pending:
             return part
         mixed = raw.take(pc.sort_indices(pc.subtract(raw["_offset"], offset_for_each(raw["_partition"], begun))))
         rest = mixed[decoder.count_within_limit(mixed) :]
-        return cut_at(raw, reached, rest["_partition"], rest["_offset"])
+        return trim_to(raw, reached, rest["_partition"], rest["_offset"])
 
 
-def cut_at(raw: pa.RecordBatch, reached: dict[int, int], partitions: pa.Array, offsets: pa.Array) -> Part:
+def trim_to(raw: pa.RecordBatch, reached: dict[int, int], partitions: pa.Array, offsets: pa.Array) -> Part:
     """Returns the records of each partition before the first of the given ones."""
     if not len(offsets):
         return Part(raw, reached)

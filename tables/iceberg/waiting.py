@@ -11,7 +11,7 @@ from typing import Any, Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from .pending import Part, cut_at
+from .pending import Part, trim_to
 
 _IN_FLIGHT_MS: Final = 5000
 """For this long after the create of a changed key, its delete may still be on the way to another broker."""
@@ -46,4 +46,4 @@ def without_waiting(
     if (first_recent_move := pc.index(is_recent_move, True).as_py()) >= 0:
         first_waiting = min(first_waiting, first_recent_move)
     waiting = unfilled[first_waiting:]
-    return cut_at(part.raw, part.reached, waiting["partition"], waiting["offset"])
+    return trim_to(part.raw, part.reached, waiting["partition"], waiting["offset"])

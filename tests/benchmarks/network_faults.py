@@ -38,8 +38,8 @@ UNRECOVERED: Final = "still waiting when the cut ended"
 COPY: Final = "time of the copy"
 RATE: Final = "rate"
 
-CUT_S: Final = 45
-_CUT_S_MIN: Final = 15
+OUTAGE_S: Final = 45
+_BREAK_S_MIN: Final = 15
 """This is longer than the time after which either system fences a broker."""
 _REST_S: Final = 30
 """The time between two faults. Klamm deposes a partition's leader at most this often, so an earlier second fault would
@@ -122,11 +122,11 @@ class Run:
             yield f"{client}, {READ}", waits.read_s, "s"
 
     def lasting(self, fault: AbstractContextManager[object], *, may_end_early: bool = True) -> list[Sample]:
-        """Keeps a fault for `CUT_S`, or until the clients have recovered. Waits count only while it lasts."""
+        """Keeps a fault for `OUTAGE_S`, or until the clients have recovered. Waits count only while it lasts."""
         began = time.monotonic()
         with fault:
-            time.sleep((_CUT_S_MIN if may_end_early else CUT_S) * self.scale)
-            while time.monotonic() - began < CUT_S * self.scale and not self._is_calm():
+            time.sleep((_BREAK_S_MIN if may_end_early else OUTAGE_S) * self.scale)
+            while time.monotonic() - began < OUTAGE_S * self.scale and not self._is_calm():
                 time.sleep(_POLL_S)
             samples = list(self.waits(began))
             for client, traffic in self._traffic.items():
@@ -174,30 +174,30 @@ def _hold(fault: AbstractContextManager[object], seconds: float) -> None:
 
 
 def _machine_vanishes(run: Run) -> list[Sample]:
-    return run.lasting(run.lab.cut(run.roles()[0], ALL))
+    return run.lasting(run.lab.break_links(run.roles()[0], ALL))
 
 
 def _half_connected_controller(run: Run) -> list[Sample]:
-    return run.lasting(run.lab.cut(run.cluster.active_controller(), run.roles()[:2]), may_end_early=False)
+    return run.lasting(run.lab.break_links(run.cluster.active_controller(), run.roles()[:2]), may_end_early=False)
 
 
 def _link_to_controller(run: Run) -> list[Sample]:
     active, other, _ = run.roles()
-    return run.lasting(run.lab.cut(active, other), may_end_early=False)
+    return run.lasting(run.lab.break_links(active, other), may_end_early=False)
 
 
 def _link_between_others(run: Run) -> list[Sample]:
     _, one, other = run.roles()
-    return run.lasting(run.lab.cut(one, other))
+    return run.lasting(run.lab.break_links(one, other))
 
 
 def _leader_without_followers(run: Run) -> list[Sample]:
     leader, *followers = run.roles()
-    return run.lasting(run.lab.cut(leader, followers))
+    return run.lasting(run.lab.break_links(leader, followers))
 
 
 def _isolated_node(run: Run) -> list[Sample]:
-    return run.lasting(run.lab.cut(run.roles()[1], NODES))
+    return run.lasting(run.lab.break_links(run.roles()[1], NODES))
 
 
 def _large_packets(run: Run) -> list[Sample]:
@@ -212,7 +212,7 @@ def _outage(run: Run) -> Iterator[Sample]:
     for number in range(max(1, round(_OUTAGES * run.scale))):
         if number > 0:
             run.settle()
-        yield from run.passing(lambda: _hold(run.lab.cut(NODES, NODES), _OUTAGE_S))
+        yield from run.passing(lambda: _hold(run.lab.break_links(NODES, NODES), _OUTAGE_S))
 
 
 def _flapping(run: Run) -> list[Sample]:
@@ -220,7 +220,7 @@ def _flapping(run: Run) -> list[Sample]:
 
     def flap() -> None:
         for _ in range(max(1, round(_FLAPS * run.scale))):
-            _hold(run.lab.cut(node, ALL), _FLAP_S)
+            _hold(run.lab.break_links(node, ALL), _FLAP_S)
             time.sleep(_FLAP_S)
 
     return run.passing(flap)

@@ -61,9 +61,9 @@ class HoldingProxy:
 
     # --- for tests -------------------------------------------------------------------------------------------
 
-    def cut(self) -> None:
+    def disconnect(self) -> None:
         """Closes all connections."""
-        self._run(self._cut())
+        self._run(self._disconnect())
 
     def hold_up(self, api_key: int) -> None:
         """The next request of this kind will be held up."""
@@ -75,7 +75,7 @@ class HoldingProxy:
 
     # --- in the thread ---------------------------------------------------------------------------------------
 
-    async def _cut(self) -> None:
+    async def _disconnect(self) -> None:
         for client in self._clients:
             client.transport.abort()
 
@@ -89,7 +89,7 @@ class HoldingProxy:
 
     async def _close(self) -> None:
         self._server.close()
-        await self._cut()
+        await self._disconnect()
         if self._held is not None:
             self._held.broker.close()
         others = asyncio.all_tasks() - {asyncio.current_task()}

@@ -58,7 +58,7 @@ EVERYDAY_WORDS = {
 }
 """What Kafka's users search for, and the page that they need. The search ranks mostly by headings."""
 
-CUT_OFF = """() => [...document.querySelectorAll("article :is(pre, pre > code, .md-typeset__scrollwrap, table)")]
+CLIPPED = """() => [...document.querySelectorAll("article :is(pre, pre > code, .md-typeset__scrollwrap, table)")]
     .filter(each => each.scrollWidth > each.clientWidth + 1).map(each => each.innerText.slice(0, 60))"""
 SCROLLS_SIDEWAYS = "() => document.documentElement.scrollWidth > document.documentElement.clientWidth"
 # The theme hides each diagram in a closed shadow root.
@@ -113,7 +113,7 @@ def faults_of_page(tab: Any, name: str, html: str) -> Iterator[str]:
             tab.wait_for_function(f"() => ({DIAGRAMS_ARE_DRAWN})() == {diagrams}")
         except playwright.TimeoutError:
             yield "a diagram is not drawn"
-    yield from (f"cut off: {text!r}" for text in tab.evaluate(CUT_OFF))
+    yield from (f"cut off: {text!r}" for text in tab.evaluate(CLIPPED))
     height = tab.evaluate("document.documentElement.scrollHeight")
     is_file = name.startswith("repository/")  # a copy of a file that a page links to, such as tests/README.md
     if height > WHOLE_PAGES.get(name, HEIGHT_MAX) and not is_file:

@@ -1,6 +1,6 @@
 """A broker's disk in memory, with a page cache and the faults of a real disk.
 
-`crash` is kill -9: written data stays. After `power_cut`, data that was not synced may be lost, torn or intact, and so
+`crash` is kill -9: written data stays. After `power_failure`, data that was not synced may be lost, torn or intact, and so
 may the names of files in folders that were not synced. With `sector_bytes`, each sector of that size may be old or new,
 so old data may lie before new data and behind it.
 """
@@ -181,7 +181,7 @@ class FakeFileSystem:
             if path not in but:
                 file.durable = bytes(file.data)
 
-    def power_cut(self, random: Random) -> None:
+    def power_failure(self, random: Random) -> None:
         """The machine loses power: unsynced data and file names survive in part, or not at all."""
         self.crash()
         self._boots += 1

@@ -41,11 +41,11 @@ class JournalingFileSystem(FakeFileSystem):
         super().sync_folder(path)
         self._changes[path].clear()
 
-    def power_cut(self, random: Random) -> None:
+    def power_failure(self, random: Random) -> None:
         if self.in_order:
             for folder in sorted(self.folders):
                 self._go_back(folder, random)
-        super().power_cut(random)
+        super().power_failure(random)
         self._changes.clear()
 
     def _go_back(self, folder: str, random: Random) -> None:

@@ -27,6 +27,6 @@ def listen(
     checkpointer = SimpleNamespace(
         write_now=lambda _: write_checkpoints(log),
         lower=lambda _: lower_checkpoints(log),
-        prepare_cut=lambda *_, **__: False,
+        prepare_truncation=lambda *_, **__: False,
     )
     log.join_directory(DirectoryParts(log.disk, syncer, log.storage.events, checkpointer))

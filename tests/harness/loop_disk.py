@@ -48,7 +48,7 @@ class LoopDisk:
         _run("umount", "--lazy", self.folder, _BOOT_ID)
         self._image.unlink()
 
-    def cut_power(self) -> None:
+    def fail_power(self) -> None:
         """Stops the file system without writing its cache or its journal. All further calls to it fail."""
         descriptor = os.open(self.folder, os.O_RDONLY)
         try:

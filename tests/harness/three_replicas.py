@@ -114,10 +114,10 @@ async def fetch(
     return outcome
 
 
-def cut_off(cluster: ReplicaWorld, number: int, *others: int) -> None:
+def isolate(cluster: ReplicaWorld, number: int, *others: int) -> None:
     """Cuts the links between this broker and the others, without ending their streams."""
     for other in others:
-        cluster.cut(number, other, break_streams=False)
+        cluster.break_link(number, other, break_streams=False)
 
 
 async def delete(

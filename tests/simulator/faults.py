@@ -187,7 +187,7 @@ def power_broker(world: ClusterWorld, random: Random) -> None:
     found = [each for each in running(world.brokers) if world.unsynced is None or _may_lose_its_disk(world, each)]
     if found:
         broker = random.choice(found)
-        broker.cut_power()
+        broker.fail_power()
         if random.random() < 0.5:
             broker.start()
 
@@ -201,27 +201,27 @@ def stop_and_power(world: ClusterWorld, random: Random) -> None:
         assert process is not None
         broker.request_stop()
 
-        async def cut_power() -> None:
+        async def fail_power() -> None:
             await world.until(lambda: not process.alive, f"{broker.name} stops", 300)
             if broker.process is process and CLEAN_MARKER in broker.disk.files:
                 world.transcript.note(f"power {broker.name} after its stop")
-                broker.disk.power_cut(world.disk_random)
+                broker.disk.power_failure(world.disk_random)
 
-        world.tasks.append(world.loop.create_task(cut_power()))
+        world.tasks.append(world.loop.create_task(fail_power()))
 
 
 def power_controller(world: ClusterWorld, random: Random) -> None:
     if found := running(world.controllers):
-        random.choice(found).cut_power()
+        random.choice(found).fail_power()
 
 
 def power_all(world: ClusterWorld, _: Random) -> None:
     """Cuts the power of all machines, also of those whose process is down. Brokers without syncs are only killed."""
     for controller in world.controllers.values():
-        controller.cut_power()
+        controller.fail_power()
     for broker in world.brokers.values():
         if world.unsynced is None:
-            broker.cut_power()
+            broker.fail_power()
         else:
             broker.kill()
 
@@ -229,40 +229,40 @@ def power_all(world: ClusterWorld, _: Random) -> None:
 # --- the network ---------------------------------------------------------------------------------------------
 
 
-def _cut_both(world: ClusterWorld, one: Node, other: Node) -> None:
+def _break_both(world: ClusterWorld, one: Node, other: Node) -> None:
     world.transcript.note(f"cut {one.name} {other.name}")
-    world.network.cut(one.host, other.host)
-    world.network.cut(other.host, one.host)
+    world.network.break_link(one.host, other.host)
+    world.network.break_link(other.host, one.host)
 
 
 def cut(world: ClusterWorld, random: Random) -> None:
-    _cut_both(world, *random.sample(world.nodes, 2))
+    _break_both(world, *random.sample(world.nodes, 2))
 
 
 def cut_one_way(world: ClusterWorld, random: Random) -> None:
     one, other = random.sample(world.nodes, 2)
     world.transcript.note(f"cut_one_way {one.name} {other.name}")
-    world.network.cut(one.host, other.host)
+    world.network.break_link(one.host, other.host)
 
 
 def isolate(world: ClusterWorld, random: Random) -> None:
     victim = random.choice(world.nodes)
     for other in world.nodes:
         if other is not victim:
-            _cut_both(world, victim, other)
+            _break_both(world, victim, other)
 
 
 def cut_controllers(world: ClusterWorld, random: Random) -> None:
     """Cuts a leading broker off from all controllers; it still reaches its followers."""
     victim = _some_leader(world, random)
     for controller in world.controllers.values():
-        _cut_both(world, victim, controller)
+        _break_both(world, victim, controller)
 
 
 def _left_behind(world: ClusterWorld) -> BrokerNode | None:
     """A broker that no other node can reach."""
     for broker in world.brokers.values():
-        if all(world.network.is_cut(other.host, broker.host) for other in world.nodes if other is not broker):
+        if all(world.network.is_broken(other.host, broker.host) for other in world.nodes if other is not broker):
             return broker
     return None
 
@@ -272,10 +272,10 @@ def leave_behind(world: ClusterWorld, random: Random) -> None:
     victim = _some_leader(world, random)
     for other in world.nodes:
         if other is not victim:
-            _cut_both(world, victim, other)
+            _break_both(world, victim, other)
     for client in world.clients():
-        world.network.cut(client.host, victim.host)
-        world.network.cut(victim.host, client.host)
+        world.network.break_link(client.host, victim.host)
+        world.network.break_link(victim.host, client.host)
 
 
 def turn_back(world: ClusterWorld, _: Random) -> None:
@@ -287,8 +287,8 @@ def turn_back(world: ClusterWorld, _: Random) -> None:
         world.network.reconnect(((client.host, victim.host), (victim.host, client.host)))
         for other in world.brokers.values():
             if other is not victim:
-                world.network.cut(client.host, other.host)
-                world.network.cut(other.host, client.host)
+                world.network.break_link(client.host, other.host)
+                world.network.break_link(other.host, client.host)
 
 
 def ring(world: ClusterWorld, random: Random) -> None:
@@ -298,7 +298,7 @@ def ring(world: ClusterWorld, random: Random) -> None:
         half = len(order) // 2
         for place, node in enumerate(order):
             if len(order) > 2 and half:
-                _cut_both(world, node, order[(place + half) % len(order)])
+                _break_both(world, node, order[(place + half) % len(order)])
                 break  # with three nodes one cut makes the ring
 
 
@@ -310,7 +310,7 @@ def cut_client(world: ClusterWorld, random: Random) -> None:
             world.transcript.note(f"cut {client} {broker.name}")
             ways = [(client.host, broker.host), (broker.host, client.host)]
             for source, target in random.choice((ways, ways, ways[:1], ways[1:])):
-                world.network.cut(source, target)
+                world.network.break_link(source, target)
 
 
 def strand(world: ClusterWorld, random: Random) -> None:
@@ -335,7 +335,7 @@ def strand_controllers(world: ClusterWorld, random: Random) -> None:
 def cut_brokers(world: ClusterWorld, _: Random) -> None:
     """Cuts all brokers off from one another, and from nobody else: nothing is replicated."""
     for one, other in itertools.combinations(world.brokers.values(), 2):
-        _cut_both(world, one, other)
+        _break_both(world, one, other)
 
 
 def reset_clients(world: ClusterWorld, _: Random) -> None:
@@ -379,10 +379,10 @@ def _impair(world: ClusterWorld, links: Iterable[tuple[str, str]], **limits: int
         world.network.impair(source, target, Impairment(**limits))
 
 
-def _cut(world: ClusterWorld, links: Iterable[tuple[str, str]]) -> None:
+def _break_links(world: ClusterWorld, links: Iterable[tuple[str, str]]) -> None:
     for source, target in links:
         world.transcript.note(f"cut_one_way {source} {target}")
-        world.network.cut(source, target)
+        world.network.break_link(source, target)
 
 
 def _some_leader(world: ClusterWorld, random: Random) -> BrokerNode:
@@ -428,14 +428,14 @@ def cut_active_from_brokers(world: ClusterWorld, random: Random) -> None:
     """Cuts the active controller off from some brokers. They still reach the other controllers."""
     if (active := _active(world)) is not None:
         hosts = [broker.host for broker in world.brokers.values()]
-        _cut(world, _links(active.host, random.sample(hosts, random.randint(1, len(hosts))), random))
+        _break_links(world, _links(active.host, random.sample(hosts, random.randint(1, len(hosts))), random))
 
 
 def cut_each_controller(world: ClusterWorld, random: Random) -> None:
     """Cuts each controller off from another broker, so that none of them reaches all."""
     brokers = random.sample(list(world.brokers.values()), len(world.controllers))
     for controller, broker in zip(world.controllers.values(), brokers, strict=True):
-        _cut(world, _links(controller.host, [broker.host], random))
+        _break_links(world, _links(controller.host, [broker.host], random))
 
 
 def reconnect(world: ClusterWorld, _: Random) -> None:
@@ -555,7 +555,7 @@ def cut_one_follower(world: ClusterWorld, _: Random) -> None:
     if topic is not None and (leader := topic.partitions[0].leader) is not None:
         first, last = set(topic.partitions[0].replicas), set(topic.partitions[-1].replicas)
         for follower in sorted(first - last) or sorted(first - {leader}):
-            _cut_both(world, world.brokers[leader], world.brokers[follower])
+            _break_both(world, world.brokers[leader], world.brokers[follower])
     world.stream()
 
 
@@ -617,7 +617,7 @@ def cut_leader_off(world: ClusterWorld, random: Random) -> None:
     if (leader := _leader(world, random)) is not None:
         for other in world.brokers.values():
             if other is not leader:
-                _cut_both(world, leader, other)
+                _break_both(world, leader, other)
 
 
 def slow_leader(world: ClusterWorld, random: Random) -> None:

@@ -5,7 +5,7 @@ That happens every few seconds, in a thread, and visits only the logs that have 
 Some changes of a log must not begin while the old checkpoint is on disk: a truncation of records that it calls flushed,
 committed or compacted, a log start that hides records for good, and a new log with the name of a removed one. The log
 then writes the checkpoint at once, which holds up the event loop for several syncs. To avoid that, a replica asks
-beforehand, with `prepare_cut` and `is_name_in_use`, and waits for `checkpoint` while the others go on.
+beforehand, with `prepare_truncation` and `is_name_in_use`, and waits for `checkpoint` while the others go on.
 """
 
 import asyncio
@@ -29,11 +29,11 @@ logger = logging.getLogger(__name__)
 _ATTEMPTS: Final = 3
 """Each is void if a log was deleted or cut while it was written. The next checkpoint comes within seconds."""
 
-_CUT_WAIT_MS: Final = 5_000
+_TRUNCATION_WAIT_MS: Final = 5_000
 """How long the checkpoints stay low for a truncation that was prepared. It never comes if the leader has changed."""
 
 
-class _Cut(NamedTuple):
+class _Truncation(NamedTuple):
     """A truncation that a log is about to make."""
 
     offset: Offset
@@ -55,7 +55,7 @@ class Checkpointer:
         self._noted = _NotedOffsets()
         # Their high watermarks can rise without a change of the log, so each checkpoint visits them.
         self._uncommitted: dict[CheckpointedLog, None] = {}
-        self._cuts: dict[CheckpointedLog, _Cut] = {}
+        self._truncations: dict[CheckpointedLog, _Truncation] = {}
         self._removed_names: set[TopicPartition] = set()  # since the last checkpoint
         self._one_at_a_time = asyncio.Lock()
         self._rounds_begun = 0
@@ -91,7 +91,11 @@ class Checkpointer:
 
     async def _run_round(self) -> bool | OSError:
         now_ms = self._clock.monotonic_ms()
-        self._cuts = {log: cut for log, cut in self._cuts.items() if cut.expires_ms is None or cut.expires_ms > now_ms}
+        self._truncations = {
+            log: truncation
+            for log, truncation in self._truncations.items()
+            if truncation.expires_ms is None or truncation.expires_ms > now_ms
+        }
         logs = list(self._uncommitted | self._take_changed())
         time_slice = TimeSlice()
         try:
@@ -106,11 +110,11 @@ class Checkpointer:
             # Nothing is awaited from here to the write, so no log can be cut unnoticed.
             for log in self._take_changed():
                 self._note(log)
-            cuts = dict(self._cuts)
+            truncations = dict(self._truncations)
             names = set(self._removed_names)
             outcome = await self._write_noted()
             if outcome is not False:
-                self._end_waits(cuts, names)
+                self._end_waits(truncations, names)
                 return outcome
         logger.info("checkpoint_left_for_later folder=%s", self._folder)
         return False
@@ -133,23 +137,23 @@ class Checkpointer:
         self.high_watermarks.noted[log.name] = high_watermark
         recovery_point = log.recovery_point
         cleaned_to = log.compaction.cleaned_to
-        if (cut := self._cuts.get(log)) is not None:
-            high_watermark = max(min(high_watermark, cut.offset), log.offsets.start)
+        if (truncation := self._truncations.get(log)) is not None:
+            high_watermark = max(min(high_watermark, truncation.offset), log.offsets.start)
             recovery_point = min(recovery_point, high_watermark)
-            cleaned_to = min(cleaned_to, cut.offset)
+            cleaned_to = min(cleaned_to, truncation.offset)
         if high_watermark < log.offsets.end:
             self._uncommitted[log] = None
         else:
             self._uncommitted.pop(log, None)
         self._noted.note(log, recovery_point, high_watermark, cleaned_to)
 
-    def _end_waits(self, cuts: dict[CheckpointedLog, _Cut], names: set[TopicPartition]) -> None:
+    def _end_waits(self, truncations: dict[CheckpointedLog, _Truncation], names: set[TopicPartition]) -> None:
         """Lets these go on. If the write has failed, they meet the same error when they write at once."""
         self._removed_names -= names
-        expires_ms = self._clock.monotonic_ms() + _CUT_WAIT_MS
-        for log, cut in cuts.items():
-            if cut.expires_ms is None and self._cuts.get(log) is cut:
-                self._cuts[log] = cut._replace(expires_ms=expires_ms)
+        expires_ms = self._clock.monotonic_ms() + _TRUNCATION_WAIT_MS
+        for log, truncation in truncations.items():
+            if truncation.expires_ms is None and self._truncations.get(log) is truncation:
+                self._truncations[log] = truncation._replace(expires_ms=expires_ms)
 
     def forget(self, log: CheckpointedLog) -> None:
         """Notes that a log was removed from the folder."""
@@ -157,23 +161,23 @@ class Checkpointer:
         self.high_watermarks.noted.pop(log.name, None)
         self._noted.forget(log.name)
         self._uncommitted.pop(log, None)
-        self._cuts.pop(log, None)
+        self._truncations.pop(log, None)
         self._removed_names.add(log.name)
         self.files.outdate()
 
     # -- asking beforehand
 
-    def prepare_cut(self, log: CheckpointedLog, offset: Offset, *, owes_start: bool) -> bool:
+    def prepare_truncation(self, log: CheckpointedLog, offset: Offset, *, owes_start: bool) -> bool:
         """Returns True if a truncation to `offset` should wait for `checkpoint`, which then writes what it needs."""
-        cut = self._cuts.pop(log, None)
-        if cut is not None and cut.expires_ms is not None and cut.offset <= offset:
+        truncation = self._truncations.pop(log, None)
+        if truncation is not None and truncation.expires_ms is not None and truncation.offset <= offset:
             log.storage.note_change()
             return False
         is_committed = offset < max(self.high_watermarks.of(log), log.compaction.cleaned_to)
         is_flushed = offset < log.recovery_point and self.files.are_past(log.name, offset, log.offsets.start)
         if not (is_committed or is_flushed or owes_start):
             return False
-        self._cuts[log] = _Cut(offset)
+        self._truncations[log] = _Truncation(offset)
         log.storage.note_change()
         return True
 

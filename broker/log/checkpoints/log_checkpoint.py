@@ -31,14 +31,14 @@ class LogCheckpoint:
         if self._checkpointer is not None:
             self._checkpointer.lower(self._log)
 
-    def prepare_cut(self, offset: Offset) -> bool:
+    def prepare_truncation(self, offset: Offset) -> bool:
         """Returns True if a truncation to `offset` would hold up the event loop to write the checkpoints.
 
         To avoid that, wait for the directory's next checkpoint, and ask again.
         """
         if self._checkpointer is None or self._log.storage.is_offline:
             return False
-        return self._checkpointer.prepare_cut(self._log, offset, owes_start=self.owes_start)
+        return self._checkpointer.prepare_truncation(self._log, offset, owes_start=self.owes_start)
 
     def set_start_owed(self, is_owed: bool) -> None:
         """Notes whether the log start must be written before the log is truncated."""

@@ -33,10 +33,10 @@ from ..storage.run_marker import MarkedRun
 from .claim import FolderClaim
 from .config import LogManagerConfig
 from .copied_folders import sort_out_folders
-from .cut_tails import set_aside_tail
 from .folder_scan import FoundLog, partition_folders, scan_folders
 from .other_folders import FolderView, follow_moved_logs
 from .short_logs import ShortLog, certain_end_offset, find_short_logs, take_shortage
+from .truncated_tails import set_aside_tail
 
 logger = logging.getLogger(__name__)
 

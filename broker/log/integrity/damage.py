@@ -207,7 +207,7 @@ class LogDamage:
             return 0 if _begins_as_another(segment) else size
         content = compare(segment, size, summary, is_compacted=self._state.cleaned_by > segment.base_offset)
         verdict = decide(SegmentFacts(summary=Summary.CURRENT, content=content))
-        if verdict is Verdict.CUT:
+        if verdict is Verdict.TRUNCATE:
             return confirmed_bytes(self._storage, segment, size, summary)
         return 0 if verdict is Verdict.SET_ASIDE else size
 

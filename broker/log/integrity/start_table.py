@@ -18,7 +18,7 @@ class Verdict(Enum):
     TRUST = auto()  # it is used as it is
     REBUILD = auto()  # the batches are read, and the small files are made from them
     REPAIR = auto()  # these offsets are fetched from another replica
-    CUT = auto()  # the file ends here, and the rest is set aside
+    TRUNCATE = auto()  # the file ends here, and the rest is set aside
     SET_ASIDE = auto()  # it leaves the log, and the replica gets its records from another one
 
 
@@ -135,7 +135,7 @@ def decide(facts: Facts) -> Verdict:
             return Verdict.SET_ASIDE
         # It was shortened, or is from before compaction joined it with others. What its index confirms stays.
         case SegmentFacts(summary=Summary.CURRENT, content=Content.ENDS_EARLY):
-            return Verdict.CUT
+            return Verdict.TRUNCATE
         case SegmentFacts(summary=Summary.CURRENT | Summary.OLD, content=Content.SAME, is_synced=True):
             return Verdict.TRUST
         case SegmentFacts():
@@ -155,15 +155,15 @@ def decide(facts: Facts) -> Verdict:
 
         # A half-written batch, or the remains of a truncation.
         case DamageFacts(has_offsets=False, is_in_last_segment=True) | DamageFacts(has_offsets=False, is_unsynced=True):
-            return Verdict.CUT
+            return Verdict.TRUNCATE
         # Only the name of an empty file says that the log went on. A log that only seems long must not win an election.
         case DamageFacts(is_last=True, is_end_known=False):
-            return Verdict.CUT
+            return Verdict.TRUNCATE
         # A power cut has left a hole. It is worth a repair only for the sake of committed records after it.
         case DamageFacts(is_unsynced=True, is_bit_flip=False, is_last=True):
-            return Verdict.CUT
+            return Verdict.TRUNCATE
         case DamageFacts(is_unsynced=True, is_bit_flip=False, committed_may_follow=False):
-            return Verdict.CUT
+            return Verdict.TRUNCATE
         case DamageFacts():
             return Verdict.REPAIR
 

@@ -189,9 +189,9 @@ class TransactionIndex:
         if not self.size:
             self.remove()
         elif written > self.size:
-            self._cut_file()
+            self._truncate_file()
 
-    def _cut_file(self) -> None:
+    def _truncate_file(self) -> None:
         descriptor = self._file_system.open(self._path)
         self.synced = False
         try:
@@ -248,7 +248,7 @@ class TransactionIndex:
             self._note(markers, data[: len(markers) * _ENTRY.size])
         if self.checksum != checksum:
             raise CorruptFileError(f"{self._path} has a wrong checksum")
-        self._cut_file()
+        self._truncate_file()
 
     def verify(self) -> None:
         """Reads the file again.

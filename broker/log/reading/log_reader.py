@@ -273,7 +273,7 @@ class LogReader:
                 return segment, *location
         raise KafkaStorageError(f"{self._topic_partition}: there is no batch at offset {offset}")
 
-    def locate_cut(self, offset: int) -> tuple[Segment, int, int]:
+    def locate_truncation(self, offset: int) -> tuple[Segment, int, int]:
         """Returns (segment, position, base offset) of the first batch that a truncation to `offset` removes from the
         last remaining segment. If it removes none there, the position is the end of the segment. Within a damaged
         range, that is where the range ends, and `offset` itself.

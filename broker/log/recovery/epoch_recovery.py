@@ -51,7 +51,7 @@ class EpochVerdict(NamedTuple):
     cache: EpochCache
     is_rebuilt: bool = False  # the checkpoint was wrong, or there was none
     restamped: Sequence[EpochRun] = ()  # single batches, with the epoch that they must get
-    cut: EpochRun | None = None  # the log ends before this run
+    truncate_at: EpochRun | None = None  # the log ends before this run
     doubt_from: int | None = None  # the base offset of the last batch, if its epoch is a guess
 
 
@@ -124,13 +124,13 @@ def decide_epochs(
     judge = _Judge(runs, checkpoint, latest, committed)
     if checkpoint is not None and all(map(judge.agrees, runs)):
         return EpochVerdict(checkpoint)
-    cut = doubt_from = None
+    truncate_at = doubt_from = None
     for index, run in enumerate(runs):
         if judge.agrees(run):
             continue
         if unsynced_from is not None and run.batches and run.end_offset > unsynced_from:
             if _may_have_come_back(judge, index):
-                cut = run
+                truncate_at = run
                 break
         elif run.batches == 1:
             if run is runs[-1] and judge.checkpoint is not None and not judge.is_confirmed_from(index):
@@ -141,9 +141,9 @@ def decide_epochs(
         if not judge.agrees(run):
             judge.checkpoint = None
     if judge.checkpoint is not None:
-        return EpochVerdict(judge.checkpoint, False, judge.restamped, cut, doubt_from)
-    kept = runs if cut is None else runs[: runs.index(cut)]
-    return EpochVerdict(epochs_of(kept, checkpoint, damaged), True, judge.restamped, cut, doubt_from)
+        return EpochVerdict(judge.checkpoint, False, judge.restamped, truncate_at, doubt_from)
+    kept = runs if truncate_at is None else runs[: runs.index(truncate_at)]
+    return EpochVerdict(epochs_of(kept, checkpoint, damaged), True, judge.restamped, truncate_at, doubt_from)
 
 
 def _may_have_come_back(judge: _Judge, index: int) -> bool:

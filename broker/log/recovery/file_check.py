@@ -105,7 +105,7 @@ class FileCheck:
             summary = self._files.summary(segment.base_offset)
             if verdict is Verdict.TRUST:
                 self._trusted.add(segment.base_offset)
-            elif verdict is Verdict.CUT:
+            elif verdict is Verdict.TRUNCATE:
                 kept = confirmed_bytes(self._storage, segment, segment.size, self.summaries[segment.base_offset])
                 if kept < segment.size:
                     self._set_aside(segment, self._topic_id, kept)

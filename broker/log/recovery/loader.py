@@ -341,15 +341,15 @@ class LogLoader:
         committed = self._last_run.committed or 0
         damaged = [run for scanned in self._scanned.values() for run in scanned.damaged_runs]
         epochs = decide_epochs(self._runs, self._epochs.cache, latest, self._unsynced_from, committed, damaged)
-        if (run := epochs.cut) is not None:
+        if (run := epochs.truncate_at) is not None:
             intact_to = max([self._start, *(earlier.end_offset for earlier in self._runs[: self._runs.index(run)])])
             tail = next(
                 (damaged for damaged in self._damage_after(intact_to) if damaged.end_offset <= run.base_offset), None
             )
         if run is not None and tail is None:
-            self._cut(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
+            self._truncate_files(run.segment, run.position, run.after, f"a batch has the leader epoch {run.epoch}")
         elif tail is not None:
-            self._cut(tail.segment, tail.position, tail.first_offset, tail.reason)
+            self._truncate_files(tail.segment, tail.position, tail.first_offset, tail.reason)
         for run in epochs.restamped:
             self._restamp(run)
         if epochs.doubt_from is not None:
@@ -457,7 +457,7 @@ class LogLoader:
             is_end_known=is_end_known,
             committed_may_follow=committed is None or damage.end_offset < committed,
         )
-        return decide(facts) is Verdict.CUT
+        return decide(facts) is Verdict.TRUNCATE
 
     def _is_bit_flip(self, segment: Segment, position: int, end_position: int, offsets: range | None = None) -> bool:
         size = end_position - position
@@ -476,7 +476,7 @@ class LogLoader:
     # What is cut off must not return after a power cut: old batches might follow new ones then, or lie below the
     # recovery point, where nobody checks them.
 
-    def _cut(self, base_offset: int, position: int, end_offset: int, reason: str) -> None:
+    def _truncate_files(self, base_offset: int, position: int, end_offset: int, reason: str) -> None:
         """Ends the log at this position of the segment with this base offset."""
         index = next(index for index, segment in enumerate(self._segments) if segment.base_offset == base_offset)
         segment, *dropped = self._segments[index:]
@@ -496,8 +496,8 @@ class LogLoader:
         self._remove(dropped)
         del self._segments[index + 1 :]
         if position < segment.size:
-            self._cut_back(segment, position, end_offset)
-        scanned.cut_at(end_offset)
+            self._truncate_segment(segment, position, end_offset)
+        scanned.truncate_at(end_offset)
         self._end_offset = end_offset
 
     def _is_torn(self, segment: Segment, position: int) -> bool:
@@ -534,9 +534,9 @@ class LogLoader:
             self._aborted.remove_between(segments[0].base_offset, segments[-1].base_offset + 1)
             self._file_system.sync_folder(self._place.directory)
 
-    def _cut_back(self, segment: Segment, position: int, end_offset: int) -> None:
+    def _truncate_segment(self, segment: Segment, position: int, end_offset: int) -> None:
         self._state.set_truncation_pending(True)
-        segment.cut_at(position, end_offset)
+        segment.truncate_at(position, end_offset)
         self._file_system.sync(segment.descriptor())
 
     def _sync_from(self, first_offset: int) -> None:

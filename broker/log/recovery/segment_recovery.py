@@ -40,7 +40,7 @@ class ScannedSegment:
     aborts: list[AbortMarker] = field(default_factory=list)
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
-    def cut_at(self, end_offset: int) -> None:
+    def truncate_at(self, end_offset: int) -> None:
         """Forgets the damage and the aborted transactions from `end_offset` on, where recovery has cut the log."""
         self.ranges = [damaged for damaged in self.ranges if damaged.first_offset < end_offset]
         self.aborts = [marker for marker in self.aborts if marker.offset < end_offset]

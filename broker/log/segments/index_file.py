@@ -129,7 +129,7 @@ class IndexFile:
         status = self._file_system.status(self.path)
         if status is not None:
             if status.size:
-                self._cut_file(0)
+                self._truncate_file(0)
             self._written = self._checksum = 0
 
     def _load(self) -> None:
@@ -275,7 +275,7 @@ class IndexFile:
         if not self._has_unwritten():
             return
         if self._front_bytes:
-            self._cut_file(self._written)
+            self._truncate_file(self._written)
         else:
             self._empty_file()
 
@@ -299,11 +299,11 @@ class IndexFile:
         size = count * self.entry.size
         del self.loaded[size:]
         if self._written > size:
-            self._cut_file(size)
+            self._truncate_file(size)
             self._written = size
             self._checksum = crc32c(self.loaded)
 
-    def _cut_file(self, size: int) -> None:
+    def _truncate_file(self, size: int) -> None:
         descriptor = self._file_system.open(self.path, create=True)  # if it was deleted, its checksum shows that
         self.synced = False
         try:

@@ -295,7 +295,7 @@ class Segment:
     def append(self, data: Buffer, size: int) -> None:
         """Writes at the end. The caller must then call `note` for each batch in it.
 
-        :raises OSError: the disk failed; the caller removes the partly written data with `cut_back`.
+        :raises OSError: the disk failed; the caller removes the partly written data with `discard_partial_write`.
         :raises CorruptFileError: an index cannot be read; nothing was written.
         """
         if not self.size:  # otherwise `must_roll` has loaded them
@@ -305,7 +305,7 @@ class Segment:
         if written != size:
             write_all(self._file_system, self._descriptor, memoryview(data)[written:], self.size + written)
 
-    def cut_back(self) -> None:
+    def discard_partial_write(self) -> None:
         """Removes the data of a failed append.
 
         :raises OSError: that failed too.
@@ -450,7 +450,7 @@ class Segment:
 
     # -- cutting and deleting
 
-    def cut_at(self, position: int, end_offset: int) -> None:
+    def truncate_at(self, position: int, end_offset: int) -> None:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""
         self.remove_summary()
         if not self.is_open and self._file_system.status(self.path) is None:

@@ -313,7 +313,7 @@ class LogRepair:
             segment.file_ends_at(0)
         else:
             self._reader.load_indexes(segment)
-            segment.cut_at(damaged.position, damaged.first_offset)
+            segment.truncate_at(damaged.position, damaged.first_offset)
         missing = replace(damaged, end_position=damaged.position)
         log.damage.record(segment, [*others, missing])
         is_full = segment.size > 0 and segment.size + size > log.config.segment_bytes
@@ -325,7 +325,7 @@ class LogRepair:
             segment.append(piece.records, size)
         except OSError:
             with suppress(OSError):  # otherwise the rest is damage, where damage was
-                segment.cut_back()
+                segment.discard_partial_write()
             raise
         for _, header in batches(piece.records):
             segment.note(segment.size, header.size_bytes, header.last_offset, header.newest_timestamp)

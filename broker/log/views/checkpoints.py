@@ -4,7 +4,7 @@ from ....proto.identifiers import Offset
 from ..partition_log import PartitionLog
 
 
-def prepare_cut(log: PartitionLog, offset: Offset, *, hides_records: bool = False) -> bool:
+def prepare_truncation(log: PartitionLog, offset: Offset, *, hides_records: bool = False) -> bool:
     """Returns True if a truncation to `offset` should wait for the directory's next checkpoint. Then ask again.
 
     :param hides_records: the log start moves to `offset` now, and `advance_log_start_to` with `at_once` will follow
@@ -13,7 +13,7 @@ def prepare_cut(log: PartitionLog, offset: Offset, *, hides_records: bool = Fals
     if hides_records and offset > log.log_start_offset:
         log.checkpoint.set_start_owed(True)
         log.advance_log_start_to(offset)
-    return log.checkpoint.prepare_cut(offset)
+    return log.checkpoint.prepare_truncation(offset)
 
 
 def write_checkpoints(log: PartitionLog) -> None:

@@ -234,7 +234,7 @@ class BatchWriter:
         try:
             if segment.is_open:  # if it is closed, nothing was written, and there may be no file descriptor to open it
                 self._unsynced.truncated_to(self._offsets.end)
-                segment.cut_back()
+                segment.discard_partial_write()
         except OSError as second:
             self._storage.fail(f"a failed append could not be truncated: {second}")
         raise self._lost_files.error(f"append to {segment.path} failed", error) from error

@@ -72,17 +72,17 @@ class LeaderEpochs:
         """Removes every epoch that begins at or after `end_offset`."""
         if self._cache.truncate_from_end(end_offset):
             self.latest = self._cache.latest_epoch
-            self._write_cut()
+            self._write_truncated()
 
     def truncate_from_start(self, start_offset: Offset) -> None:
         """Removes every epoch that ended before `start_offset`. It does not wait for the disk, like `assign`."""
         if self._cache.truncate_from_start(start_offset):
-            self._write_cut(sync=self._unsynced.truncation_pending)
+            self._write_truncated(sync=self._unsynced.truncation_pending)
 
     def clear(self) -> None:
         """Removes all epochs."""
         if self._cache.clear():
-            self._write_cut()
+            self._write_truncated()
         self.latest = None
 
     def verify(self) -> None:
@@ -99,7 +99,7 @@ class LeaderEpochs:
             self._write(sync=True)
             self._storage.note_rebuilt(error, "memory")
 
-    def _write_cut(self, *, sync: bool = True) -> None:
+    def _write_truncated(self, *, sync: bool = True) -> None:
         try:
             self._write(sync=sync)
         except OSError as error:

@@ -83,16 +83,16 @@ class Truncation:
             elif offset < self._segments.base_offset:
                 self._restart_at(offset, config)
             else:
-                self._cut(offset, config)
+                self._truncate_files(offset, config)
         except (OSError, CorruptFileError) as error:
             self._storage.fail(f"truncation to {offset} failed: {error}")
             raise KafkaStorageError(
                 f"{self._storage.topic_partition}: truncation to {offset} failed: {error}"
             ) from error
 
-    def _cut(self, offset: int, config: LogConfig) -> None:
+    def _truncate_files(self, offset: int, config: LogConfig) -> None:
         self._reader.forget_positions()
-        segment, position, base_offset = self._reader.locate_cut(offset)
+        segment, position, base_offset = self._reader.locate_truncation(offset)
         end_offset = Offset(base_offset)
         if self._state.has_gaps and self._damage.at(base_offset - 1) is None:
             # End the log after the last remaining batch, as a restart would, but do not let a gap pull the end below
@@ -119,7 +119,7 @@ class Truncation:
             # summary then differs only in size or in the last batch. Recovery reads such a segment, and keeps it.
             self._summaries.next_generation(self._segments.from_offset(segment.base_offset))
         self._segments.discard_after(segment, self._inactive_segments.deleted_files)
-        segment.cut_at(position, base_offset)
+        segment.truncate_at(position, base_offset)
         self._offsets.count_truncation()
         self._offsets.move_end(end_offset)
         self._offsets.move_start(min(self._offsets.start, end_offset))
@@ -170,7 +170,7 @@ class Truncation:
         self._offsets.move_start(offset)
         self._offsets.move_end(offset)
         try:
-            self._checkpoint.lower()  # first, as in `_cut`
+            self._checkpoint.lower()  # first, as in `_truncate_files`
         except OSError as error:
             if not is_out_of_space(error):
                 raise

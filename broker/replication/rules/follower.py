@@ -6,7 +6,7 @@ ends. If the follower has that epoch too, the logs agree up to the smaller of th
 to the end of its own next smaller epoch, and fetches again from there.
 
 `decide` returns the action that makes the local log match the leader's. Before an action deletes records, the *guard*
-checks that no committed record is lost (rule 36): `guard_cut` checks truncating or emptying the log, and
+checks that no committed record is lost (rule 36): `guard_truncation` checks truncating or emptying the log, and
 `judge_log_start` checks advancing its start offset. Pure.
 """
 
@@ -215,7 +215,7 @@ def judge_log_start(
     return LogStart.EXPLAINED if is_due else LogStart.NOT_DUE
 
 
-def guard_cut(
+def guard_truncation(
     action: TruncateTo | StartOverAt,
     log: LocalLog,
     response: LeaderResponse,
@@ -228,16 +228,16 @@ def guard_cut(
     is_overruled = standing.is_overruled
     copy_from = start if standing.keeps_copy else end
     if response.diverging_epoch is not None:
-        cut = start if isinstance(action, StartOverAt) else action.offset
-        lacked = standing.first_batch_offset(cut)
+        truncate_at = start if isinstance(action, StartOverAt) else action.offset
+        lacked = standing.first_batch_offset(truncate_at)
         if lacked >= response.diverging_epoch[1]:
             lacked = max(lacked, explanation.gap_end_offset)
         is_committed = lacked < standing.high_watermark
         if lacked < end and not is_overruled and (is_committed or standing.must_keep):
             return StopFollowing(Objection.COMMITTED if is_committed else Objection.UNCOMPARED, lacked, end)
         if lacked < end and (is_overruled or standing.was_disputed):
-            copy_from = cut
-        if starts_over and start < cut and response.log_start_offset < cut:
+            copy_from = truncate_at
+        if starts_over and start < truncate_at and response.log_start_offset < truncate_at:
             copy_from = start  # the leader should have these, but its copy may be damaged
     if starts_over or action.offset == response.log_start_offset:
         head = judge_log_start(log, response.log_start_offset, explanation, standing.now_ms, standing.accepted_due_ms)

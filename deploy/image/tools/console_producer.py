@@ -59,7 +59,7 @@ def parse_line(line: bytes, reading: Mapping[str, str]) -> dict[str, Any]:
     def text(name: str, default: str) -> bytes:
         return reading.get(name, default).encode()
 
-    def cut(content: bytes, name: str, default: str) -> tuple[bytes | None, bytes]:
+    def split_off(content: bytes, name: str, default: str) -> tuple[bytes | None, bytes]:
         before, separator, after = content.partition(text(name, default))
         if not separator and reading.get("ignore.error", "").lower() != "true":
             raise KafkaError(f"a line has no {name}, {reading.get(name, default)!r}")
@@ -71,11 +71,11 @@ def parse_line(line: bytes, reading: Mapping[str, str]) -> dict[str, Any]:
     headers = None
     key = None
     if reading.get("parse.headers", "").lower() == "true":
-        headers, line = cut(line, "headers.delimiter", "\t")
+        headers, line = split_off(line, "headers.delimiter", "\t")
     if reading.get("parse.key", "").lower() == "true":
-        key, line = cut(line, "key.separator", "\t")
+        key, line = split_off(line, "key.separator", "\t")
     parts = headers.split(text("headers.separator", ",")) if headers and unless_null(headers) else []
-    header_pairs = (cut(part, "headers.key.separator", ":") for part in parts)
+    header_pairs = (split_off(part, "headers.key.separator", ":") for part in parts)
     named = [((name or b"").decode(errors="replace"), unless_null(value)) for name, value in header_pairs]
     return {"headers": named, "key": unless_null(key), "value": unless_null(line)}
 

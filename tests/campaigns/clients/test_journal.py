@@ -47,7 +47,7 @@ def test_a_process_that_had_crashed_does_not_crash_again(tmp_path: Path) -> None
     assert list(read_journal(path, 99)) == [SENT, crash]
 
 
-def test_a_line_that_was_cut_short_was_not_written(tmp_path: Path) -> None:
+def test_a_line_that_was_truncated_was_not_written(tmp_path: Path) -> None:
     path = journal(tmp_path / "j", ("?", SEND), ("=", SENT), ("?", POLL), ("=", POLLED))
     path.write_bytes(path.read_bytes()[:-10])
     interrupted = replace(POLL, ended_ns=99, error="the client was killed")

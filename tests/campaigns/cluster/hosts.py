@@ -28,7 +28,7 @@ class Network:
         """Creates a lab, unless `loopback` is set or this process is not in a network of its own."""
         self._numbers = {host: number for number, host in enumerate(hosts, start=1)}
         self._lab = None if loopback or not is_in_own_network() else Lab(len(hosts), round_trip_ms=0, mtu=_MTU)
-        self._cuts: dict[Route, ExitStack] = {}
+        self._broken: dict[Route, ExitStack] = {}
 
     @property
     def has_links(self) -> bool:
@@ -43,12 +43,12 @@ class Network:
         """Returns the command that runs `command` on the host."""
         return list(command) if self._lab is None else self._lab.command(self._numbers[host], command)
 
-    def set_cuts(self, routes: frozenset[Route]) -> None:
+    def set_broken_routes(self, routes: frozenset[Route]) -> None:
         """Cuts these routes, and restores all others."""
-        for route in self._cuts.keys() - routes:
-            self._cuts.pop(route).close()
-        for route in routes - self._cuts.keys():
-            self._cuts[route] = self._links().cut(
+        for route in self._broken.keys() - routes:
+            self._broken.pop(route).close()
+        for route in routes - self._broken.keys():
+            self._broken[route] = self._links().break_links(
                 self._numbers[route.sender], self._numbers[route.receiver], one_way=True
             )
 

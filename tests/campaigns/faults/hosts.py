@@ -5,8 +5,15 @@ from typing import Any, Final
 
 from klamm.deploy.machine.layout import BROKER
 
+from campaigns.cluster.broken_routes import (
+    both_directions,
+    halves,
+    inbound_break,
+    isolation,
+    majority_ring,
+    outbound_break,
+)
 from campaigns.cluster.cluster import CLIENT_HOST, Cluster
-from campaigns.cluster.cuts import both_directions, halves, inbound_cut, isolation, majority_ring, outbound_cut
 from campaigns.cluster.hosts import Route
 from campaigns.faults.injector import Injection
 from campaigns.faults.nodes import a_led_partition
@@ -19,40 +26,40 @@ _LINK_SPEEDS_MBIT: Final = (1, 2, 10, 1000)
 
 def _isolate_node(fault: Injection[Any]) -> None:
     node, hosts = fault.random.choice(fault.cluster.member_specs).name, _hosts(fault)
-    _cut(fault, node, f"cut off from {', '.join(host for host in hosts if host != node)}", isolation(node, hosts))
+    _break(fault, node, f"cut off from {', '.join(host for host in hosts if host != node)}", isolation(node, hosts))
 
 
-def _cut_one_direction(fault: Injection[Any]) -> None:
+def _break_one_direction(fault: Injection[Any]) -> None:
     node, hosts = fault.random.choice(fault.cluster.member_specs).name, _hosts(fault)
     others = ", ".join(host for host in hosts if host != node)
     if fault.random.random() < 0.5:
-        _cut(fault, node, f"receives nothing from {others}", inbound_cut(node, hosts))
+        _break(fault, node, f"receives nothing from {others}", inbound_break(node, hosts))
     else:
-        _cut(fault, node, f"cannot send to {others}", outbound_cut(node, hosts))
+        _break(fault, node, f"cannot send to {others}", outbound_break(node, hosts))
 
 
-def _cut_into_halves(fault: Injection[Any]) -> None:
+def _split_into_halves(fault: Injection[Any]) -> None:
     hosts = _hosts(fault)
     middle = len(hosts) // 2
-    _cut(fault, "all nodes", f"{', '.join(hosts[:middle])} | {', '.join(hosts[middle:])}", halves(hosts))
+    _break(fault, "all nodes", f"{', '.join(hosts[:middle])} | {', '.join(hosts[middle:])}", halves(hosts))
 
 
-def _cut_into_ring(fault: Injection[Any]) -> None:
+def _split_into_ring(fault: Injection[Any]) -> None:
     hosts = _hosts(fault)
-    _cut(fault, "all nodes", f"a ring of {', '.join(hosts)}", majority_ring(hosts))
+    _break(fault, "all nodes", f"a ring of {', '.join(hosts)}", majority_ring(hosts))
 
 
-def _cut_leader_from_controllers(fault: Injection[Any]) -> None:
+def _separate_leader_from_controllers(fault: Injection[Any]) -> None:
     leader = f"{BROKER}-{a_led_partition(fault).leader_id}"
     controllers = [node.name for node in fault.cluster.layout.controllers]
-    _cut(fault, leader, "its followers still reach it", both_directions([leader], controllers))
+    _break(fault, leader, "its followers still reach it", both_directions([leader], controllers))
 
 
-def _cut_leader_from_followers(fault: Injection[Any]) -> None:
+def _separate_leader_from_followers(fault: Injection[Any]) -> None:
     partition = a_led_partition(fault)
     leader = f"{BROKER}-{partition.leader_id}"
     followers = [f"{BROKER}-{replica}" for replica in partition.replicas if replica != partition.leader_id]
-    _cut(fault, leader, f"cut off from {', '.join(followers)}", both_directions([leader], followers))
+    _break(fault, leader, f"cut off from {', '.join(followers)}", both_directions([leader], followers))
 
 
 def _hosts(fault: Injection[Any]) -> list[str]:
@@ -63,13 +70,13 @@ def _hosts(fault: Injection[Any]) -> list[str]:
     return fault.random.sample(hosts, len(hosts))
 
 
-def _cut(fault: Injection[Any], target: str, detail: str, routes: frozenset[Route]) -> None:
+def _break(fault: Injection[Any], target: str, detail: str, routes: frozenset[Route]) -> None:
     fault.begin(target, detail)
     try:
-        fault.testbed.cut(fault.planned.number, routes)
+        fault.testbed.break_routes(fault.planned.number, routes)
         fault.wait()
     finally:
-        fault.testbed.cut(fault.planned.number, frozenset())
+        fault.testbed.break_routes(fault.planned.number, frozenset())
 
 
 def _slow_link(fault: Injection[Any]) -> None:
@@ -122,11 +129,11 @@ _FAKETIME: Final = _needs(
 
 HOST_FAULTS: Final = (
     FaultKind("isolate-node", _isolate_node, (2.0, 15.0), obstacle=_LINKS),
-    FaultKind("cut-one-direction", _cut_one_direction, (2.0, 15.0), obstacle=_LINKS),
-    FaultKind("cut-into-halves", _cut_into_halves, (2.0, 12.0), obstacle=_LINKS),
-    FaultKind("cut-into-ring", _cut_into_ring, (3.0, 15.0), obstacle=_LINKS),
-    FaultKind("cut-leader-from-controllers", _cut_leader_from_controllers, (3.0, 15.0), weight=2, obstacle=_LINKS),
-    FaultKind("cut-leader-from-followers", _cut_leader_from_followers, (3.0, 15.0), obstacle=_LINKS),
+    FaultKind("cut-one-direction", _break_one_direction, (2.0, 15.0), obstacle=_LINKS),
+    FaultKind("cut-into-halves", _split_into_halves, (2.0, 12.0), obstacle=_LINKS),
+    FaultKind("cut-into-ring", _split_into_ring, (3.0, 15.0), obstacle=_LINKS),
+    FaultKind("cut-leader-from-controllers", _separate_leader_from_controllers, (3.0, 15.0), weight=2, obstacle=_LINKS),
+    FaultKind("cut-leader-from-followers", _separate_leader_from_followers, (3.0, 15.0), obstacle=_LINKS),
     FaultKind("slow-link", _slow_link, (4.0, 15.0), obstacle=_LINKS),
     FaultKind("fill-disk", _fill_disk, (4.0, 15.0), obstacle=_TMPFS),
     FaultKind("move-clock", _move_clock, (3.0, 15.0), obstacle=_FAKETIME),

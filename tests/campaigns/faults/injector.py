@@ -17,7 +17,7 @@ from typing import Any, Final
 from klamm.deploy.machine.errors import DeployError
 from klamm.deploy.machine.layout import NodeSpec
 
-from campaigns.cluster.cuts import union
+from campaigns.cluster.broken_routes import union
 from campaigns.cluster.hosts import Route
 from campaigns.faults.plan import PlannedFault
 from campaigns.history.history import Fault
@@ -43,7 +43,7 @@ class Testbed[W: Workload]:
         self._changed = threading.Condition()
         self._claimed: set[str] = set()
         self._waiting_for_several = 0
-        self._cuts: dict[int, frozenset[Route]] = {}
+        self._broken: dict[int, frozenset[Route]] = {}
 
     def claim(self, specs: Collection[NodeSpec]) -> AbstractContextManager[bool]:
         """Holds these nodes while the block runs. Yields False if other faults did not release them in time."""
@@ -83,11 +83,11 @@ class Testbed[W: Workload]:
             claimed = set(self._claimed)
         return [spec for spec in specs if spec.name not in claimed and self.cluster.is_running(spec)]
 
-    def cut(self, fault_number: int, routes: frozenset[Route]) -> None:
+    def break_routes(self, fault_number: int, routes: frozenset[Route]) -> None:
         """Sets the routes that this fault cuts. An empty set ends its cut."""
         with self._changed:
-            self._cuts[fault_number] = routes
-            self.cluster.network.set_cuts(union(self._cuts))
+            self._broken[fault_number] = routes
+            self.cluster.network.set_broken_routes(union(self._broken))
 
 
 class Injection[W: Workload]:

@@ -24,10 +24,10 @@ type Inject = Callable[[Injection[Any]], None]
 
 
 def new_testbed() -> Testbed[Any]:
-    """Its network collects the cuts in `cuts`, and its workload the faults in `faults`."""
-    cuts: list[object] = []
+    """Its network collects the cuts in `broken`, and its workload the faults in `faults`."""
+    broken: list[object] = []
     faults: list[object] = []
-    network = SimpleNamespace(cuts=cuts, set_cuts=cuts.append)
+    network = SimpleNamespace(broken=broken, set_broken_routes=broken.append)
     cluster = SimpleNamespace(network=network, is_running=lambda _: True, is_available=lambda: True)
     return Testbed(cast(Any, SimpleNamespace(cluster=cluster, faults=faults, note_fault=faults.append)))
 
@@ -83,14 +83,14 @@ def test_a_fault_is_skipped_if_another_holds_its_resource() -> None:
         pass
 
 
-def test_cuts_of_several_faults_add_up() -> None:
+def test_breaks_of_several_faults_add_up() -> None:
     testbed = new_testbed()
     one, other = frozenset({Route("a", "b"), Route("b", "a")}), frozenset({Route("a", "b"), Route("a", "c")})
-    testbed.cut(1, one)
-    testbed.cut(2, other)
-    testbed.cut(1, frozenset())
-    testbed.cut(2, frozenset())
-    assert testbed.workload.cluster.network.cuts == [one, one | other, other, frozenset()]
+    testbed.break_routes(1, one)
+    testbed.break_routes(2, other)
+    testbed.break_routes(1, frozenset())
+    testbed.break_routes(2, frozenset())
+    assert testbed.workload.cluster.network.broken == [one, one | other, other, frozenset()]
 
 
 def test_the_workload_learns_when_a_fault_begins_and_when_it_ends() -> None:

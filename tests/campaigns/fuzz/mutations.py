@@ -70,7 +70,7 @@ def _insert(random: Random, request: Request, _: Sequence[Request]) -> bytes:
     return frame[:place] + random.choice(_PIECES) + frame[place:]
 
 
-def _cut(random: Random, request: Request, _: Sequence[Request]) -> bytes:
+def _truncated(random: Random, request: Request, _: Sequence[Request]) -> bytes:
     return request.frame[: int(random.random() * len(request.frame))]
 
 
@@ -111,7 +111,7 @@ def _noise(random: Random, request: Request, _: Sequence[Request]) -> bytes:
 
 
 _KINDS: Final[Sequence[Callable[[Random, Request, Sequence[Request]], bytes]]] = (
-    *(_flip, _flip, _flip, _overwrite, _overwrite, _overwrite, _insert, _insert, _cut, _leave_out),
+    *(_flip, _flip, _flip, _overwrite, _overwrite, _overwrite, _insert, _insert, _truncated, _leave_out),
     *(_splice, _body_of_another, _header, _repeat, _noise),
 )
 

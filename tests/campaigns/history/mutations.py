@@ -140,7 +140,7 @@ def elect_another_epoch(history: History, random: Random) -> History | None:
     return _spoil_replica(history, random, lambda log, at: replace(log[at], leader_epoch=9))
 
 
-def cut_a_replica(history: History, random: Random) -> History | None:
+def truncate_a_replica(history: History, random: Random) -> History | None:
     """One replica lacks its end, of which the last record was read."""
     full = [n for n, entry in enumerate(history) if isinstance(entry, ReplicaLog) and entry.entries]
     if not full:
@@ -215,7 +215,7 @@ MUTATIONS: dict[Mutation, AnomalyName] = {
     swap_two_sends: AnomalyName.ORDER_BROKEN,
     spoil_a_replica: AnomalyName.REPLICAS_DIFFER,
     elect_another_epoch: AnomalyName.REPLICAS_DIFFER,
-    cut_a_replica: AnomalyName.REPLICAS_DIFFER,
+    truncate_a_replica: AnomalyName.REPLICAS_DIFFER,
     commit_past_the_end: AnomalyName.COMMIT_PAST_POLL,
     commit_backwards: AnomalyName.COMMIT_BACKWARDS,
     forget_a_commit: AnomalyName.LOST_COMMIT,

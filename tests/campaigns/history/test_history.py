@@ -76,7 +76,7 @@ def test_a_line_is_in_the_file_when_append_returns(tmp_path: Path) -> None:
             assert list(HistoryFile(tmp_path / "h.jsonl")) == ENTRIES[:count]
 
 
-def test_a_line_that_a_crash_cut_short_is_passed_over(tmp_path: Path) -> None:
+def test_a_line_that_a_crash_truncated_is_passed_over(tmp_path: Path) -> None:
     path = _write(tmp_path / "h.jsonl", ENTRIES)
     content = path.read_bytes()
     begin = len(content) - len(to_line(ENTRIES[-1]))

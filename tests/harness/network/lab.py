@@ -152,7 +152,7 @@ class Lab:
         fault.callback(self._call, "end_fault", number)
         return fault
 
-    def cut(self, some: Hosts, others: Hosts, *, one_way: bool = False, port: int | None = None) -> ExitStack:
+    def break_links(self, some: Hosts, others: Hosts, *, one_way: bool = False, port: int | None = None) -> ExitStack:
         """Lets all packets vanish, like `impair`. Connections hang until they time out, as on a cut wire."""
         return self.impair(some, others, one_way=one_way, port=port, loss=1)
 

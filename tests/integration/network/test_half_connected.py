@@ -18,7 +18,7 @@ def test_a_controller_that_loses_two_brokers_of_three_hands_over(tmp_path: Path)
         Traffic(cluster, CONFLUENT) as traffic,
     ):
         before = cluster.active_controller()
-        with lab.cut(before, (1, 2)):
+        with lab.break_links(before, (1, 2)):
             wait_for(lambda: cluster.active_controller() != before)
             cluster.wait_until_in_sync()
             traffic.wait_for_progress()
@@ -31,7 +31,7 @@ def test_nodes_connect_again_while_the_name_servers_are_down(tmp_path: Path) -> 
         Cluster(lab, tmp_path, secure=True) as cluster,
         Traffic(cluster, CONFLUENT) as traffic,
     ):
-        with lab.cut(NODES, NAME_SERVERS):
+        with lab.break_links(NODES, NAME_SERVERS):
             lab.forget(NODES, NODES, reset=True)
             traffic.wait_for_progress()
             cluster.create_topic("needs-the-controllers")

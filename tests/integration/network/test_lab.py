@@ -50,10 +50,10 @@ def test_each_fault_affects_only_what_it_names_and_then_ends() -> None:
         start_echo(lab, 1)
         start_echo(lab, 2)
         for sender, receiver in ((CLIENT, 1), (1, CLIENT)):
-            with lab.cut(sender, receiver, one_way=True):
+            with lab.break_links(sender, receiver, one_way=True):
                 assert not is_echoed(lab, 1, timeout_s=0.2)
                 assert is_echoed(lab, 2)
-        with lab.cut(CLIENT, 1, port=PORT + 1), lab.impair(CLIENT, 1, largest=1000):
+        with lab.break_links(CLIENT, 1, port=PORT + 1), lab.impair(CLIENT, 1, largest=1000):
             assert is_echoed(lab, 1, size=900)
             assert not is_echoed(lab, 1, size=1100, timeout_s=0.2)
         with lab.impair(CLIENT, 1, delay_ms=500):
@@ -66,7 +66,7 @@ def test_each_fault_affects_only_what_it_names_and_then_ends() -> None:
             with pytest.raises(ConnectionResetError):  # the end of the handshake may already have caused the reset
                 ask(connection)
         lab.move(1, 31)
-        with lab.cut(CLIENT, NAME_SERVERS[1]):
+        with lab.break_links(CLIENT, NAME_SERVERS[1]):
             assert socket.gethostbyname(lab.name(1)) == "10.77.0.31"
         assert is_echoed(lab, 1)
         with pytest.raises(OSError, match="unreachable"):

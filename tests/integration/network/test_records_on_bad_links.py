@@ -57,13 +57,13 @@ def test_on_delayed_lossy_and_narrow_links(tmp_path: Path) -> None:
             wait_for_progress()
 
 
-def test_on_cut_links_and_reset_connections(tmp_path: Path) -> None:
+def test_on_broken_links_and_reset_connections(tmp_path: Path) -> None:
     with Lab() as lab, Cluster(lab, tmp_path, secure=True) as cluster, checked_programs(cluster) as wait_for_progress:
-        with lab.cut(cluster.active_controller(), NODES):
+        with lab.break_links(cluster.active_controller(), NODES):
             wait_for_progress()
         cluster.wait_until_in_sync()
         one, other = set(cluster.brokers) - {cluster.active_controller()}
-        with lab.cut(one, other, one_way=True):
+        with lab.break_links(one, other, one_way=True):
             wait_for_progress()
         cluster.wait_until_in_sync()
         lab.forget(ALL, ALL, reset=True)
@@ -73,7 +73,7 @@ def test_on_cut_links_and_reset_connections(tmp_path: Path) -> None:
 def test_when_responses_are_lost_and_clients_send_again(tmp_path: Path) -> None:
     with Lab() as lab, Cluster(lab, tmp_path, secure=True) as cluster, checked_programs(cluster) as wait_for_progress:
         for broker in cluster.brokers:
-            with lab.cut(broker, CLIENT, one_way=True):
+            with lab.break_links(broker, CLIENT, one_way=True):
                 enough = lab.counts().dropped_packets + 30
                 wait_for(lambda enough=enough: lab.counts().dropped_packets >= enough)
                 lab.forget(broker, CLIENT, reset=True)

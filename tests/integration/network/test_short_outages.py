@@ -38,7 +38,7 @@ def test_a_server_keeps_a_connection_whose_data_is_not_acknowledged_for_a_while(
             ticks = channel.unary_stream("/Clock/Tick")(b"", timeout=60)
             for _ in range(5):
                 assert await ticks.read() == b"tick"
-            with lab.cut(1, CLIENT):
+            with lab.break_links(1, CLIENT):
                 await asyncio.sleep(OUTAGE_S)
             for _ in range(20):
                 assert await ticks.read() == b"tick"

@@ -30,7 +30,7 @@ def test_a_broken_link_between_controllers_is_named_until_it_works_again(tmp_pat
             faults = admin.describe_cluster().problems.faults
             return {(fault.broker_id, fault.controller_id) for fault in faults if fault.kind == "link_broken"}
 
-        with lab.cut(active, standby, one_way=True, port=CONTROLLER_PORT):
+        with lab.break_links(active, standby, one_way=True, port=CONTROLLER_PORT):
             wait_for(lambda: sources_of_broken_links() == {(active, None), (None, active)})
             status = cluster.klamm("status")
             wait_for(lambda: f"cannot reach controller-{standby}" in asyncio.run(brokers_page(cluster)))

@@ -543,7 +543,7 @@ def test_old_records_are_never_left_to_a_shorter_retention(
 
 
 @pytest.mark.parametrize("count_now", [3, 8], ids=["the log is shorter", "it has grown again"])
-def test_a_log_that_was_cut_back_is_copied_again(count_now: int, source: str, tmp_path: Path) -> None:
+def test_a_log_that_was_truncated_is_copied_again(count_now: int, source: str, tmp_path: Path) -> None:
     """As after an unclean election: the same topic has other records at offsets that were copied."""
     with Admin(bootstrap_servers=source) as admin:
         for word, count in ((b"before", 5), (b"after", count_now)):

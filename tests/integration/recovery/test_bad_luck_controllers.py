@@ -135,12 +135,12 @@ def _flip(share: float) -> Damage:
     return flip
 
 
-def _cut(share: float) -> Damage:
-    def cut(data: bytearray) -> bytes:
+def _truncated(share: float) -> Damage:
+    def truncate(data: bytearray) -> bytes:
         used = _used(data)
         return bytes(data[: min(int(used * share), used - 1)])
 
-    return cut
+    return truncate
 
 
 def _zero(share: float) -> Damage:
@@ -160,10 +160,19 @@ def _flip_first_entry(data: bytearray) -> bytes:
 
 
 _DAMAGES: dict[str, list[Damage]] = {
-    JOURNAL: [_flip(0.0), _flip_first_entry, _flip(0.6), _flip(1.0), _cut(0.0), _cut(0.1), _cut(1.0), _zero(0.5)],
-    SNAPSHOT: [_flip(0.0), _flip(0.5), _flip(1.0), _cut(0.0), _cut(0.5), _cut(1.0)],
-    VOTES: [_flip(0.3), _flip(1.0), _cut(0.0), _cut(0.5), _cut(1.0)],
-    MARKER: [_flip(0.5), _cut(0.0), _cut(1.0)],
+    JOURNAL: [
+        _flip(0.0),
+        _flip_first_entry,
+        _flip(0.6),
+        _flip(1.0),
+        _truncated(0.0),
+        _truncated(0.1),
+        _truncated(1.0),
+        _zero(0.5),
+    ],
+    SNAPSHOT: [_flip(0.0), _flip(0.5), _flip(1.0), _truncated(0.0), _truncated(0.5), _truncated(1.0)],
+    VOTES: [_flip(0.3), _flip(1.0), _truncated(0.0), _truncated(0.5), _truncated(1.0)],
+    MARKER: [_flip(0.5), _truncated(0.0), _truncated(1.0)],
 }
 
 
@@ -200,7 +209,7 @@ def test_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("tail", [b"\xff" * 20, b"\x10\0\0\0" + bytes(30) + b"\1" * 5_000])
-def test_a_torn_tail_that_was_never_synced_is_cut_off(cluster: LocalCluster, victim: str, tail: bytes) -> None:
+def test_a_torn_tail_that_was_never_synced_is_truncated(cluster: LocalCluster, victim: str, tail: bytes) -> None:
     path = cluster.layout.node(victim).data_folder / JOURNAL
     logged_before = len(node_log(cluster, victim))
     data = path.read_bytes()

@@ -52,13 +52,13 @@ def test_a_sink_whose_commits_are_small_waits_for_the_other_half_of_a_changed_ke
             place = {"partition": record.partition, "timestamp_ms": record.time_ms}
             producer.send("moves", row["_value"], row["_key"], list(record.headers), **place)
 
-    cuts = []
-    cut_at = waiting.cut_at  # type: ignore[attr-defined]
-    monkeypatch.setattr(waiting, "cut_at", lambda *given: cuts.append(len(given[-1])) or cut_at(*given))
+    trims = []
+    trim_to = waiting.trim_to  # type: ignore[attr-defined]
+    monkeypatch.setattr(waiting, "trim_to", lambda *given: trims.append(len(given[-1])) or trim_to(*given))
     for module in ("pending", "sink"):
         monkeypatch.setattr(importlib.import_module(f"klamm.tables.iceberg.{module}"), "COMMIT_BYTES", 60_000)
     monkeypatch.setitem(source._DEFAULTS, "max_poll_records", 10)
     progress = sink("moves", tmp_path, upsert=True, until_end=True, bootstrap_servers=servers)
-    assert any(cuts)
+    assert any(trims)
     assert (progress.records, progress.bad_records, progress.lost_values) == (len(database.records), 0, 0)
     assert sorted(read_twice(tmp_path / "moves", "id", "count", *LARGE_COLUMNS)) == database.expected()

@@ -185,14 +185,16 @@ def test_an_upsert_refuses_a_table_that_has_rows_of_others(tmp_path: Path) -> No
         lake.open()
 
 
-@pytest.mark.parametrize("cut", [1, 2, 3, 4])
+@pytest.mark.parametrize("split", [1, 2, 3, 4])
 @pytest.mark.parametrize("upsert", [False, True])
-def test_json_among_text_gives_the_same_rows_wherever_the_commit_falls(tmp_path: Path, upsert: bool, cut: int) -> None:
+def test_json_among_text_gives_the_same_rows_wherever_the_commit_falls(
+    tmp_path: Path, upsert: bool, split: int
+) -> None:
     values = [b"on", b"off", {"id": 1}, b"on", b"\0\1\2\3\4\5"]
     records = [Record(value, b"%d" % number) for number, value in enumerate(values)]
     lake = SinkLake(tmp_path, upsert=upsert)
-    lake.commit(*records[:cut])
-    lake.commit(*records[cut:])
+    lake.commit(*records[:split])
+    lake.commit(*records[split:])
     assert lake.read("id", "_value") == [(None, b"on"), (None, b"off"), (1, None), (None, b"on"), (None, values[4])]
     assert lake.bad_count == 0
 

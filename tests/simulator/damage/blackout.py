@@ -33,12 +33,12 @@ def blackout(world: ClusterWorld, random: Random) -> None:
             broker.disk.write_back(
                 [path for path in losable if is_segment(path) and partition_named_by(path) in exposed]
             )
-        broker.cut_power()
+        broker.fail_power()
         if broker is not dead:
             survivors.append(broker)
     if random.random() < 0.7:  # the controllers are on the same machines
         for controller in world.controllers.values():
-            controller.cut_power()
+            controller.fail_power()
             if controller.node_id != dead.broker_id:
                 survivors.append(controller)
     for node in survivors:

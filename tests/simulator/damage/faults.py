@@ -318,22 +318,22 @@ def churn(world: ClusterWorld, _: Random) -> None:
     world.churn()
 
 
-def _cut_off(world: ClusterWorld, victim: Node, others: Iterable[Node]) -> None:
+def _isolate(world: ClusterWorld, victim: Node, others: Iterable[Node]) -> None:
     for other in others:
         if other is not victim:
             world.transcript.note(f"cut {victim.name} {other.name}")
-            world.network.cut(victim.host, other.host)
-            world.network.cut(other.host, victim.host)
+            world.network.break_link(victim.host, other.host)
+            world.network.break_link(other.host, victim.host)
 
 
 def isolate_broker(world: ClusterWorld, random: Random) -> None:
-    _cut_off(world, random.choice(list(world.brokers.values())), world.nodes)
+    _isolate(world, random.choice(list(world.brokers.values())), world.nodes)
 
 
 def cut_followers_off(world: ClusterWorld, random: Random) -> None:
     """A leader reaches the controllers and the clients, and no other broker."""
     if leaders := [state.leader for _, state in world.damage.image.partitions() if state.leader is not None]:
-        _cut_off(world, world.brokers[random.choice(leaders)], world.brokers.values())
+        _isolate(world, world.brokers[random.choice(leaders)], world.brokers.values())
 
 
 DAMAGE_FAULTS: Final = (

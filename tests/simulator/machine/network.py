@@ -76,7 +76,7 @@ class Way:
     def go_on(self) -> None:
         """Sets the timer for the next message, unless the direction is cut or loses that message."""
         network = self._network
-        if self._timer is not None or not self._under_way or network.is_cut(*self._link):
+        if self._timer is not None or not self._under_way or network.is_broken(*self._link):
             return
         now = network.loop.now_s
         due, message, _ = self._under_way[0]
@@ -103,7 +103,7 @@ class Way:
         impairment = self._network.impairments.get(self._link)
         if impairment is not None:
             impairment.sending.discard(self)
-        if self._network.is_cut(*self._link):
+        if self._network.is_broken(*self._link):
             return
         now, under_way, target = self._network.loop.now_s, self._under_way, self._target
         while under_way and under_way[0][0] <= now:
@@ -175,7 +175,7 @@ class Network:
         self.slow_hosts: dict[str, float] = {}  # additional delay for all messages of a host, in ms
         self.between_nodes_ms = 0.0  # additional delay for all messages from one node to another
         self.impairments: dict[tuple[str, str], Impairment] = {}  # by source and target
-        self._cut: set[tuple[str, str]] = set()
+        self._broken: set[tuple[str, str]] = set()
         self._rejected: set[tuple[str, str]] = set()
         self._listeners: dict[tuple[str, int], tuple[Process, Accept]] = {}
         self._ends: dict[End, None] = {}
@@ -204,7 +204,7 @@ class Network:
         """Connects to a port. :raises ConnectionError: nobody listens there. :raises TimeoutError: no answer."""
         loop = self.loop
         began = loop.time()
-        while self.is_cut(process.host, host) or self.is_cut(host, process.host):
+        while self.is_broken(process.host, host) or self.is_broken(host, process.host):
             if loop.time() - began >= _CONNECT_TIMEOUT_S:
                 raise TimeoutError(f"{host}:{port} does not answer")
             await asyncio.sleep(0.1)
@@ -234,12 +234,12 @@ class Network:
 
     # --- faults ----------------------------------------------------------------------------------------------
 
-    def is_cut(self, source: str, target: str) -> bool:
-        return bool(self._cut) and (source, target) in self._cut
+    def is_broken(self, source: str, target: str) -> bool:
+        return bool(self._broken) and (source, target) in self._broken
 
-    def cut(self, source: str, target: str) -> None:
+    def break_link(self, source: str, target: str) -> None:
         """Stops all messages from `source` to `target`; the other direction stays open."""
-        self._cut.add((source, target))
+        self._broken.add((source, target))
         self.loop.call_at(self.loop.time() + KEEPALIVE_S, self._give_up, source, target)
 
     def reject(self, source: str, target: str) -> None:
@@ -256,8 +256,8 @@ class Network:
 
     def reconnect(self, ways: Iterable[tuple[str, str]] | None = None) -> None:
         """Opens and repairs these directions again; None: all."""
-        links = {*self._cut, *self._rejected, *self.impairments} if ways is None else set(ways)
-        self._cut -= links
+        links = {*self._broken, *self._rejected, *self.impairments} if ways is None else set(ways)
+        self._broken -= links
         self._rejected -= links
         repaired = links & self.impairments.keys()
         for link in repaired:
@@ -272,7 +272,7 @@ class Network:
                 end.way.begin_again()
 
     def _give_up(self, source: str, target: str) -> None:
-        if not self.is_cut(source, target):
+        if not self.is_broken(source, target):
             return
         for end in list(self._ends):
             if {end.host, end.peer.host} == {source, target}:

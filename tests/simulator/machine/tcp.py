@@ -142,10 +142,10 @@ class TcpTransport(asyncio.Transport):
             segment = bytes(self._unsent[:room])
             del self._unsent[:room]
             self._under_way += len(segment)
-            cut = self._cut(len(segment))
-            self._end.send(segment[:cut])
-            if cut < len(segment):
-                self._end.send(segment[cut:])
+            split = self._split_point(len(segment))
+            self._end.send(segment[:split])
+            if split < len(segment):
+                self._end.send(segment[split:])
         if not self._unsent:
             if self._eof_wanted and not self._eof_delivered:
                 self._eof_delivered = True
@@ -155,7 +155,7 @@ class TcpTransport(asyncio.Transport):
                 self._loop.call_soon(self._say_goodbye, None)
         self._look_at_buffer()
 
-    def _cut(self, size: int) -> int:
+    def _split_point(self, size: int) -> int:
         """The number of bytes, of `size`, after which there is a pause."""
         if size < 2 or self._random.random() >= _SPLITS:
             return size
@@ -223,7 +223,7 @@ class TcpTransport(asyncio.Transport):
             self._end_of_input()
 
     def _give(self) -> None:
-        size = self._cut(min(len(self._received), _READ_BYTES_MAX))
+        size = self._split_point(min(len(self._received), _READ_BYTES_MAX))
         if self._buffered:
             buffer = self._protocol.get_buffer(-1)
             size = min(size, len(buffer))

@@ -80,7 +80,7 @@ MUTANTS: Final = (
         rewrite(Movers, "metadata_applied", ("has_predecessor and", "False and")),
     ),
     _mutant(
-        "planned_stop_cuts_the_step_short",
+        "planned_stop_interrupts_the_step",
         "A broker that stops does not wait for its steps.",
         "A rolling restart delivers records twice.",
         "D3",

@@ -24,13 +24,13 @@ def _repairs_torn_tails(facts: Facts) -> Verdict:
 
 MUTANTS: Final = (
     Mutant(
-        "recovery_cuts_at_damage",
+        "recovery_truncates_at_damage",
         "A start cuts the log at the first damaged batch, whatever follows it, and keeps no copy.",
         "The batches after it may be the last intact copies of their records.",
         (40, 45),
         (
             rewrite(LogLoader, "_ends_log", ("return decide", "return damage.end_offset > self._start or decide")),
-            rewrite(LogLoader, "_cut", ("if not is_torn and self._set_aside is not None:", "if False:")),
+            rewrite(LogLoader, "_truncate_files", ("if not is_torn and self._set_aside is not None:", "if False:")),
         ),
         damage=("segments",),
     ),
@@ -78,7 +78,7 @@ MUTANTS: Final = (
         prefer=("power",),
     ),
     Mutant(
-        "front_trusted_after_power_cut",
+        "front_trusted_after_power_failure",
         "After a power cut, a start trusts the summary of the last segment past the recovery point.",
         "Rule 18: the summary may have reached the disk without its batches.",
         (18, 2, 3),

@@ -14,7 +14,7 @@ MUTANTS: Final = (
         "After an unclean election, a follower truncates committed records without a copy.",
         "Rule 36: the operator has chosen a leader, and not asked to destroy the other logs.",
         (36,),
-        (rewrite(guard, "guard_cut", ("if copy_from < end and not", "if False and not")),),
+        (rewrite(guard, "guard_truncation", ("if copy_from < end and not", "if False and not")),),
         prefer=("unclean",),
     ),
     Mutant(

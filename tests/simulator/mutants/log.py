@@ -37,7 +37,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 Truncation,
-                "_cut",
+                "_truncate_files",
                 (
                     "self._producers.rebuild(end_offset, self._aborted.add)",
                     "self._producers.states = type(self._producers.states)(end_offset)",
@@ -53,7 +53,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 Truncation,
-                "_cut",
+                "_truncate_files",
                 (
                     "self._producers.rebuild(end_offset, self._aborted.add)",
                     "self._producers.states.advance_to(end_offset)",
@@ -128,7 +128,7 @@ MUTANTS: Final = (
         (
             rewrite(
                 LogLoader,
-                "_cut",
+                "_truncate_files",
                 (
                     "    if position < segment.size:\n",
                     "    if position + HEADER_SIZE <= segment.size:\n"
@@ -262,7 +262,7 @@ MUTANTS: Final = (
         prefer=("topics",),
     ),
     Mutant(
-        "log_cut_below_what_was_cleaned",
+        "log_truncated_below_what_was_cleaned",
         "A follower truncates a compacted log although older records were removed because of the truncated ones.",
         "The leader still has the older records, so the replica must copy the log again.",
         (3, 2),

@@ -146,7 +146,7 @@ MUTANTS: Final = (
         prefer=("kills",),
     ),
     Mutant(
-        "follower_cuts_what_matches",
+        "follower_truncates_what_matches",
         "A follower truncates its journal at every append, even if the entries match.",
         "Raft: this is the default behaviour of the library.",
         (25, 0),

@@ -95,9 +95,9 @@ class Oracles:
         self.decay: set[tuple[int, TopicIdPartition]] = set()
         self._decay_seen: dict[tuple[int, TopicIdPartition], int] = {}  # broker epoch before the recovery that found it
         self.faulty_disks: set[int] = set()
-        self.power_cuts: set[int] = set()  # brokers that have not opened their logs since a power cut
-        self.has_cut_power = False
-        self.unconfirmed_after_power_cut: set[str] = set()  # partitions whose leader was not presumed complete
+        self.power_failures: set[int] = set()  # brokers that have not opened their logs since a power cut
+        self.has_lost_power = False
+        self.unconfirmed_after_power_failure: set[str] = set()  # partitions whose leader was not presumed complete
         self.unsynced_runs: set[tuple[int, int]] = set()  # broker and process that have had a replica without syncs
         self._runs: dict[str, int] = {}
         self._was_clean: dict[int, bool] = {}
@@ -452,7 +452,7 @@ class Oracles:
         recovery that reads it, or else by the first reader."""
         return max(self.commits.lost_power_in(broker_id), self._decay_seen.get((broker_id, partition), -1))
 
-    def cut(self, log: PartitionLog, partition: TopicIdPartition, offset: int, *, restarted: bool) -> None:
+    def truncating(self, log: PartitionLog, partition: TopicIdPartition, offset: int, *, restarted: bool) -> None:
         """A log was truncated to `offset`, or emptied to start there."""
         process = self._current_broker()
         replica = next((each for each in replicas(process) if each.log is log), None)
@@ -557,7 +557,9 @@ class Oracles:
     def log_missing(self, node: BrokerNode, partition: TopicIdPartition, known: ReplicaLog) -> None:
         """A broker started without a log that it had before."""
         gone = partition.topic_id in self.metadata.removed or (node.broker_id, partition) in self.metadata.unassigned
-        is_new = node.broker_id in self.power_cuts and not known.synced_end  # its folder may not have reached the disk
+        is_new = (
+            node.broker_id in self.power_failures and not known.synced_end
+        )  # its folder may not have reached the disk
         is_explained = is_new or self.world.damage.has_hit(node, self.logs.name(partition))
         if known.batches and not gone and not is_explained:
             self.findings.report(
@@ -613,8 +615,8 @@ class Oracles:
         if self.durability is not None:
             self.durability.changed(name, old, new, image)
         self.commits.changed(name, old, new, image, self.now_s)
-        if new.evidence.is_unconfirmed and self.has_cut_power:
-            self.unconfirmed_after_power_cut.add(f"{name}-{new.partition}")
+        if new.evidence.is_unconfirmed and self.has_lost_power:
+            self.unconfirmed_after_power_failure.add(f"{name}-{new.partition}")
         self.log_oracle.first_epochs[new.topic_id_partition] = new.first_leader_epoch
         committed = self.commits.of(new.topic_id_partition)
         if committed.given_up:

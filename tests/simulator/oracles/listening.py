@@ -64,7 +64,7 @@ class _Nodes:
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles = oracles
         hooks.around(Node, "start", self._start)
-        hooks.around(BrokerNode, "cut_power", self._cut_power)
+        hooks.around(BrokerNode, "fail_power", self._fail_power)
         hooks.after(FakeFileSystem, "flip_bit", self._flipped)
         hooks.after(FakeFileSystem, "fail_next", self._fails)
 
@@ -72,13 +72,13 @@ class _Nodes:
         self._oracles.starts(node)
         start(node)
 
-    def _cut_power(self, cut_power: Callable[..., None], node: BrokerNode) -> None:
+    def _fail_power(self, fail_power: Callable[..., None], node: BrokerNode) -> None:
         oracles = self._oracles
         epoch = max(node.epoch, oracles.registered_epoch(node.broker_id))
         is_excused = oracles.may_lose_acked_records(node)
-        cut_power(node)
-        oracles.power_cuts.add(node.broker_id)
-        oracles.has_cut_power = True
+        fail_power(node)
+        oracles.power_failures.add(node.broker_id)
+        oracles.has_lost_power = True
         if is_excused:
             oracles.commits.disk_lost(node.broker_id, epoch, oracles.now_s)
 
@@ -193,7 +193,7 @@ class _Logs:
             self._oracles.log_oracle.appended_as_follower(current_node_id(), self._key(log), added, gaps=gaps)
 
     def _truncated(self, _: None, log: PartitionLog, offset: int) -> None:
-        self._oracles.cut(log, self._key(log), offset, restarted=False)
+        self._oracles.truncating(log, self._key(log), offset, restarted=False)
 
     def _restart(self, restart: Callable[..., None], log: PartitionLog, offset: int) -> None:
         try:
@@ -202,7 +202,7 @@ class _Logs:
             if log.log_end_offset == offset:  # it failed half emptied, and will be emptied again
                 self._oracles.logs.of(current_node_id(), self._key(log)).restart(offset)
             raise
-        self._oracles.cut(log, self._key(log), offset, restarted=True)
+        self._oracles.truncating(log, self._key(log), offset, restarted=True)
 
     def _start_advanced(self, moved: bool, log: PartitionLog, offset: int, *, at_once: bool = False) -> None:
         if moved:
@@ -262,7 +262,7 @@ class _Logs:
                 oracles.commits.lost_data(node.broker_id, epoch, partition)
             report = None if damaged else oracles.findings.report
             found = batches_on_disk(node.disk, log.directory, log.log_end_offset, report)
-            complete = node.broker_id not in oracles.power_cuts and node.broker_id not in oracles.faulty_disks
+            complete = node.broker_id not in oracles.power_failures and node.broker_id not in oracles.faulty_disks
             oracles.log_oracle.loaded(
                 node.broker_id, partition, found, log.log_end_offset, complete=complete, damaged=damaged
             )
@@ -277,7 +277,7 @@ class _Logs:
             if partition not in manager.logs and oracles.logs.name(partition) not in unread:
                 oracles.log_missing(node, partition, known)
         if not failed:
-            oracles.power_cuts.discard(node.broker_id)
+            oracles.power_failures.discard(node.broker_id)
 
     def _lost_topic_id(self, broker_id: int, log: PartitionLog) -> None:
         """The log is checked against the history that it had under its own id, where it counts as missing for now."""

@@ -145,10 +145,12 @@ class LogOracle:
         """A log was truncated, and ends at `end_offset` now. `leader_id` is the leader that it follows, None if
         unknown. The requested offset was `asked`: if compaction has removed the records before it, the log ends sooner.
         """
-        cut = self._logs.of(broker_id, partition).truncate(end_offset)
+        removed = self._logs.of(broker_id, partition).truncate(end_offset)
         if asked is not None and partition in self._logs.compacted:
-            cut = [batch for batch in cut if batch.next_offset > asked]
-        self._check_cut(broker_id, partition, cut, leader_id, leader_start_offset, f"truncated to {end_offset}")
+            removed = [batch for batch in removed if batch.next_offset > asked]
+        self._check_truncation(
+            broker_id, partition, removed, leader_id, leader_start_offset, f"truncated to {end_offset}"
+        )
 
     def restarted(
         self,
@@ -161,14 +163,16 @@ class LogOracle:
         """A log was emptied; `leader_id` is None if that may have nothing to do with the leader's log."""
         log = self._logs.of(broker_id, partition)
         deleted_below = log.deleted_below
-        cut = [batch for batch in log.restart(offset) if batch.next_offset > deleted_below]
-        self._check_cut(broker_id, partition, cut, leader_id, leader_start_offset, f"started over at {offset}")
+        removed = [batch for batch in log.restart(offset) if batch.next_offset > deleted_below]
+        self._check_truncation(
+            broker_id, partition, removed, leader_id, leader_start_offset, f"started over at {offset}"
+        )
 
-    def _check_cut(
+    def _check_truncation(
         self,
         broker_id: int,
         partition: TopicIdPartition,
-        cut: Sequence[Batch],
+        removed: Sequence[Batch],
         leader_id: int | None,
         leader_start_offset: int,
         what: str,
@@ -176,7 +180,7 @@ class LogOracle:
         leaders = None if leader_id is None else self._logs.get(leader_id, partition)
         if leaders is None or not leaders.intact:
             return
-        for batch in cut:
+        for batch in removed:
             theirs = leaders.at(batch.base_offset)
             if batch.base_offset >= leader_start_offset and theirs is not None and theirs[:4] == batch[:4]:
                 self._report(
@@ -222,7 +226,7 @@ class LogOracle:
             if not log.batches:
                 log.begins_at = end_offset
         log.intact = True
-        log.cut_off.clear()
+        log.truncated.clear()
 
     def _check_prefix(
         self,
@@ -246,7 +250,7 @@ class LogOracle:
             if not complete and (
                 before is None or before[:4] != batch[:4]
             ):  # a truncation and later appends may be lost
-                before = log.cut_off.get(batch.base_offset, before)
+                before = log.truncated.get(batch.base_offset, before)
             if before is None or before[:4] != batch[:4]:
                 was = "nothing" if before is None else f"another one of epoch {before.leader_epoch}"
                 self._report(

@@ -66,7 +66,7 @@ class QuorumOracle:
     def listen(self, hooks: Hooks) -> None:
         """Wraps the methods for journals, votes, messages and answers."""
         hooks.after(Journal, "__init__", self._opened)
-        hooks.around(Journal, "deleteEntriesFrom", self._cut)
+        hooks.around(Journal, "deleteEntriesFrom", self._truncate)
         hooks.after(VoteStore, "store", self._stored)
         hooks.around(RaftMessages, "_on_append", self._on_append)
         hooks.around(RaftMessages, "_on_response", self._on_response)
@@ -105,19 +105,19 @@ class QuorumOracle:
                 25, f"controller {node_id} applies an entry {index} of term {term}; applied was one of term {known}"
             )
 
-    def cuts(self, node_id: int, cut: Mapping[int, int], append: Mapping[int, int] | None) -> None:
-        """A journal is truncated. `cut` and `append` have terms by index: of the removed entries, and of those that the
+    def truncates(self, node_id: int, removed: Mapping[int, int], append: Mapping[int, int] | None) -> None:
+        """A journal is truncated. `removed` and `append` have terms by index: of the removed entries, and of those that the
         leader has just sent."""
-        gone = next((index for index, term in sorted(cut.items()) if self._applied.get(index) == term), None)
+        gone = next((index for index, term in sorted(removed.items()) if self._applied.get(index) == term), None)
         if gone is not None:
-            self._report(25, f"controller {node_id} cuts off entry {gone} of term {cut[gone]}, which was applied")
-        first = min(cut, default=None)
+            self._report(25, f"controller {node_id} cuts off entry {gone} of term {removed[gone]}, which was applied")
+        first = min(removed, default=None)
         if first is None or append is None:
             return
-        if append.get(first) in (None, cut[first]):
+        if append.get(first) in (None, removed[first]):
             self._report(
                 25,
-                f"controller {node_id} cuts its journal at entry {first} of term {cut[first]}, where the leader has "
+                f"controller {node_id} cuts its journal at entry {first} of term {removed[first]}, where the leader has "
                 f"sent {'nothing' if append.get(first) is None else 'the same'}",
             )
 
@@ -174,11 +174,11 @@ class QuorumOracle:
         finally:
             self._append = None
 
-    def _cut(self, cut: Callable[..., None], journal: Journal, entry_from: int) -> None:
+    def _truncate(self, removed: Callable[..., None], journal: Journal, entry_from: int) -> None:
         first, last = journal.first_index + entry_from, journal.last_index
         terms = {index: journal.entry_at(index)[2] for index in range(first, last + 1)}
-        self.cuts(current_node_id(), terms, self._append)
-        cut(journal, entry_from)
+        self.truncates(current_node_id(), terms, self._append)
+        removed(journal, entry_from)
 
     def _on_response(
         self, on_response: Callable[..., None], raft: RaftMessages, node: Any, response: NextNodeIndex

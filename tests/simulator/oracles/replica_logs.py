@@ -56,7 +56,7 @@ class ReplicaLog:
         self.deleted_below = 0  # the highest log start that it ever had, which a crash may make the broker forget
         self.synced_end = 0  # the broker has told others that all records below this offset are on its disk
         self.intact = True  # False: the disk may have lost some of it, and nobody has checked yet
-        self.cut_off: dict[int, Batch] = {}  # truncated by this process: a power cut may bring these back
+        self.truncated: dict[int, Batch] = {}  # truncated by this process: a power cut may bring these back
         self.batches: list[Batch] = []
         self._bases: list[int] = []
         self._sequences: dict[tuple[int, int, int], int] = {}
@@ -85,19 +85,19 @@ class ReplicaLog:
         keep = len(self.batches)
         while keep and self.batches[keep - 1].next_offset > end_offset:
             keep -= 1
-        cut = self.batches[keep:]
-        if cut:
-            self.cut_off.update((batch.base_offset, batch) for batch in cut)
+        removed = self.batches[keep:]
+        if removed:
+            self.truncated.update((batch.base_offset, batch) for batch in removed)
             self.replace(self.batches[:keep])
         self.end_offset = end_offset
         self.synced_end = min(self.synced_end, end_offset)
-        return cut
+        return removed
 
     def bring_back(self, found: Sequence[Batch]) -> None:
         """After a power cut the disk may hold truncated batches again. Then the log is as it was before the truncation,
         and later appends are gone."""
         for index, batch in enumerate(found):
-            old, new = self.cut_off.get(batch.base_offset), self.at(batch.base_offset)
+            old, new = self.truncated.get(batch.base_offset), self.at(batch.base_offset)
             if old is not None and old[:4] == batch[:4] and (new is None or new[:4] != batch[:4]):
                 kept = [each for each in self.batches if each.next_offset <= batch.base_offset]
                 self.replace([*kept, *found[index:]])
@@ -105,11 +105,11 @@ class ReplicaLog:
 
     def restart(self, offset: int) -> list[Batch]:
         """Empties the log, and lets the next batch start at `offset`; returns the removed batches."""
-        cut = self.batches
+        removed = self.batches
         self.deleted_below = self.synced_end = 0
         self.replace(())
         self.begins_at = self.end_offset = offset
-        return cut
+        return removed
 
     def replace(self, kept: Iterable[Batch]) -> None:
         """Replaces all batches. The end follows the last one, or stays if there is none."""

@@ -122,7 +122,7 @@ class RestoreOracle:
                 state.held_since_ms[partition] = entry.held_since_ms
         state.leader_epoch = image.topics[PLAIN.topic].partitions[PLAIN.partition].leader_epoch
         self.held_back_count += bool(state.held_since_ms)
-        disk.power_cut(self._world.disk_random)
+        disk.power_failure(self._world.disk_random)
         manager = LogManager.open(config.log_dirs[0], node_id=config.node_id, clock=SystemClock(), file_system=disk)
         for key, log in manager.logs.items():
             state.records[log.topic_partition] = await _committed(log, bucket, image.remote_log(key))

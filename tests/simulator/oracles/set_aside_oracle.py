@@ -30,14 +30,19 @@ class SetAsideOracle:
         files = (node.disk.files.get(segment.path) for segment in log.segments)
         before = b"".join(file.data for file in files if file is not None)
         action = apply(partition, data, *more)
-        cut = max(start, action.offset) if isinstance(action, TruncateTo) else start
-        if isinstance(action, (TruncateTo, StartOverAt)) and cut < high_watermark and not world.damage.has_hit(node):
+        new_end = max(start, action.offset) if isinstance(action, TruncateTo) else start
+        if (
+            isinstance(action, (TruncateTo, StartOverAt))
+            and new_end < high_watermark
+            and not world.damage.has_hit(node)
+        ):
             tail = before[log.size_bytes :][-64:]
             copies = (
                 file.durable for path, file in node.disk.files.items() if f"/{partition}." in path and "-stray/" in path
             )
             if not any(tail in copy for copy in copies):
                 self._oracles.findings.report(
-                    36, f"{node.name} has cut {partition} at {cut}, below {high_watermark}, and has no copy on its disk"
+                    36,
+                    f"{node.name} has cut {partition} at {new_end}, below {high_watermark}, and has no copy on its disk",
                 )
         return action

@@ -42,9 +42,9 @@ def shown(world: ClusterWorld, *broker_ids: int) -> Links:
     return {(subject_of(fault), target) for fault in faults for target in named_in(fault.message)}
 
 
-def cut(world: ClusterWorld, one: Node, other: Node) -> None:
-    world.network.cut(one.host, other.host)
-    world.network.cut(other.host, one.host)
+def break_links(world: ClusterWorld, one: Node, other: Node) -> None:
+    world.network.break_link(one.host, other.host)
+    world.network.break_link(other.host, one.host)
 
 
 @pytest.mark.mutant("link_reports_not_passed_on")
@@ -58,7 +58,7 @@ def test_links_of_every_kind_are_named_by_every_broker_until_they_work_again() -
         both_ways = [(first, second), (standby, other_standby)]
         one_way = [(first, standby), (third, active)]  # controllers do not connect to brokers
         for source, target in (*both_ways, *one_way):
-            cut(world, source, target)
+            break_links(world, source, target)
         expected = {(source.name, target.name) for source, target in (*both_ways, *one_way)}
         expected |= {(target.name, source.name) for source, target in both_ways}
 
@@ -100,7 +100,7 @@ def test_a_broker_that_has_lost_all_links_is_named_to_a_client_that_asks_both_si
         alone = world.brokers[3]
         others = [node for node in world.nodes if node is not alone]
         for node in others:
-            cut(world, alone, node)
+            break_links(world, alone, node)
         expected = {(alone.name, node.name) for node in others} | {("broker-1", alone.name), ("broker-2", alone.name)}
         await world.until(lambda: shown(world, 1, 3) == expected, "its links are named", 20)
         assert not shown(world, 1) | reported(world)

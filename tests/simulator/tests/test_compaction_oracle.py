@@ -107,7 +107,7 @@ def test_nothing_is_said_of_commits_that_nobody_knows() -> None:
         (0, {}, []),
     ],
 )
-def test_what_a_record_went_for_is_not_cut_off(
+def test_what_a_record_went_for_is_not_truncated(
     end_offset: int, present: dict[bytes | None, list[int]], rules: list[int]
 ) -> None:
     broker = Broker()

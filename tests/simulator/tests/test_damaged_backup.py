@@ -31,7 +31,7 @@ def flip(batch: int, position: int, bit: int = 1) -> Callable[[Path], None]:
     return damage
 
 
-def cut(batch: int, position: int) -> Callable[[Path], None]:
+def ending_at(batch: int, position: int) -> Callable[[Path], None]:
     return lambda path: os.truncate(path, list(batches(path.read_bytes()))[batch][0] + position)
 
 
@@ -47,8 +47,8 @@ DAMAGE: dict[str, tuple[Callable[[Path], None], int, int]] = {
     "a base offset far up": (flip(3, 3), 6, 8),
     "a base offset a little up": (flip(1, 7), 2, 4),
     "a base offset down": (flip(2, 7, 4), 4, 6),
-    "a torn end": (cut(2, 30), 4, 8),
-    "a cut between batches": (cut(3, 0), 6, 8),
+    "a torn end": (ending_at(2, 30), 4, 8),
+    "a cut between batches": (ending_at(3, 0), 6, 8),
     "a missing file": (Path.unlink, 0, 8),
     "a foreign file": (take_the_file_of_another_topic, 0, 8),
 }

@@ -53,7 +53,7 @@ class OutOfSyncLeader(DelayWorld):
         await add_to_ladder(longer, b"moved", ACKS_ALL)
         await asyncio.sleep(0.8 * WAITS_MS[LEVEL] / 1000)  # so that the next job is left for a later step
         await add_to_ladder(longer, b"waiting", ACKS_ALL)
-        self.cut(1, 2, break_streams=True)
+        self.break_link(1, 2, break_streams=True)
         await add_to_ladder(longer, b"not replicated", acks=1)
         await longer.kill()
         ladder = self.partition(LADDER, LEVEL).topic_id_partition

@@ -133,7 +133,7 @@ def test_the_operator_resolves_a_conflict_that_an_election_finds_in_a_late_repli
         await world.until(lambda: log.log_end_offset > shared_end, "the leader has records of its own")
         for node in world.brokers.values():
             node.disk.write_back()
-            node.cut_power()
+            node.fail_power()
 
         await start(world, other_ids)
         await world.until(lambda: state_of(world).evidence.is_unconfirmed, "the others go on without it")
@@ -155,7 +155,7 @@ def test_writes_go_on_without_a_leader_that_its_followers_cannot_reach() -> None
         leader = world.brokers[state_of(world).preferred_leader]
         for node in world.brokers.values():
             if node is not leader:
-                world.network.cut(node.host, leader.host)
+                world.network.break_link(node.host, leader.host)
         await world.until(lambda: state_of(world).leader not in (None, leader.broker_id), "it gives way", 30)
         elected = state_of(world)
         await asyncio.sleep(3)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from klamm.base.background import start_awaited
-from klamm.broker.detection.cut_off import CutOffWatch
+from klamm.broker.detection.isolation import IsolationWatch
 from klamm.broker.log.upkeep.log_tasks import start_log_task
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from klamm.node.process.time_slice import next_turn
@@ -23,7 +23,7 @@ async def start(world: ClusterWorld) -> None:
 
 
 def test_a_run_fails_if_a_task_had_to_start_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CutOffWatch, "run", lambda *_: bug())
+    monkeypatch.setattr(IsolationWatch, "run", lambda *_: bug())
     with pytest.raises(AssertionError, match="task cut-off-watch has failed with ZeroDivisionError"):
         simulate(1, start)
 

@@ -49,12 +49,12 @@ def fenced(node: ControllerNode | BrokerNode) -> set[int]:
     return {broker_id for broker_id, broker in image(node).brokers.items() if broker.fenced}
 
 
-def cut(world: ClusterWorld, node: Node, others: Iterable[Node], directions: str = "to and from") -> None:
+def break_links(world: ClusterWorld, node: Node, others: Iterable[Node], directions: str = "to and from") -> None:
     for other in others:
         if "to" in directions:
-            world.network.cut(node.host, other.host)
+            world.network.break_link(node.host, other.host)
         if "from" in directions:
-            world.network.cut(other.host, node.host)
+            world.network.break_link(other.host, node.host)
 
 
 def controller_connections(world: ClusterWorld, broker: BrokerNode) -> list[End]:
@@ -67,7 +67,7 @@ async def hands_over_once(world: ClusterWorld, lost_ids: Iterable[int], directio
     before = active(world)
     epoch = image(before).controller_epoch
     lost = set(lost_ids)
-    cut(world, before, [world.brokers[broker_id] for broker_id in lost], directions)
+    break_links(world, before, [world.brokers[broker_id] for broker_id in lost], directions)
     await world.until(lambda: fenced(before) == lost, "the lost brokers are fenced")
     assert active(world) is before
     await world.until(lambda: not fenced(before), "the brokers are unfenced")
@@ -96,7 +96,7 @@ def test_the_role_stays_if_each_controller_lacks_another_broker() -> None:
         before = active(world)
         epoch = image(before).controller_epoch
         for controller, broker in zip([before, *standbys(world)], world.brokers.values(), strict=True):
-            cut(world, controller, [broker])
+            break_links(world, controller, [broker])
         await asyncio.sleep(LASTING_S)
         assert (image(before).controller_epoch, fenced(before)) == (epoch, {1})
 
@@ -111,7 +111,7 @@ def test_brokers_that_die_hang_or_flap_cause_no_hand_over() -> None:
         world.brokers[1].kill()
         world.brokers[2].pause()
         for _ in range(5):
-            cut(world, world.brokers[3], world.controllers.values())
+            break_links(world, world.brokers[3], world.controllers.values())
             await asyncio.sleep(3.1)
             world.network.reconnect()
             await asyncio.sleep(3)
@@ -152,15 +152,15 @@ def test_a_broker_learns_from_a_standby_that_it_is_fenced_and_stays_out_of_touch
         broker = world.brokers[1]
         assert broker.server is not None
         components = broker.server.components
-        cut(world, controller, [broker, stale])
-        cut(world, current, [world.brokers[2]])  # so it is no better than the active controller
+        break_links(world, controller, [broker, stale])
+        break_links(world, current, [world.brokers[2]])  # so it is no better than the active controller
         await world.until(lambda: fenced(broker) == {1}, "the broker learns that it is fenced")
         assert image(broker).topics["t"].partitions[0].leader == BrokerId(2)
-        assert not components.cut_off.is_cut_off(), "its clients did not have to wait for that"
+        assert not components.isolation.is_isolated(), "its clients did not have to wait for that"
 
         world.brokers[3].kill()
         await world.until(lambda: fenced(broker) == {1, 3}, "the broker keeps up")
-        await world.until(components.cut_off.is_cut_off, "the broker knows that it is cut off")
+        await world.until(components.isolation.is_isolated, "the broker knows that it is cut off")
         assert not components.lifecycle.heartbeats.is_in_touch
 
         world.network.reconnect()
@@ -176,12 +176,12 @@ def test_a_broker_leaves_a_standby_that_has_become_stale() -> None:
         controller = active(world)
         first, second = standbys(world)
         broker = world.brokers[1]
-        cut(world, broker, [controller, second])
+        break_links(world, broker, [controller, second])
         for standby in (first, second):
-            cut(world, standby, [world.brokers[2]])
+            break_links(world, standby, [world.brokers[2]])
         await world.until(lambda: fenced(broker) == {1}, "the broker reads from the first standby")
         world.network.reconnect([(broker.host, second.host), (second.host, broker.host)])
-        cut(world, first, [controller, second])
+        break_links(world, first, [controller, second])
         world.brokers[3].kill()
         await world.until(lambda: fenced(broker) == {1, 3}, "the broker reads from the second standby")
 

@@ -236,7 +236,7 @@ def test_what_a_leader_commits_that_an_unclean_election_has_deposed_binds_nobody
 
 
 @pytest.mark.rules("3")
-def test_a_replica_that_may_lead_cuts_off_nothing_that_is_committed(cluster: Cluster) -> None:
+def test_a_replica_that_may_lead_truncates_nothing_that_is_committed(cluster: Cluster) -> None:
     cluster.commits.truncated(2, PARTITION, 2)
     assert not cluster.rules
     cluster.commits.truncated(2, PARTITION, 1)
@@ -400,7 +400,7 @@ def test_who_joins_below_the_begin_of_the_epoch_is_seen(cluster: Cluster) -> Non
 
 
 @pytest.mark.rules("12")
-def test_cutting_off_what_the_leader_has_is_seen(cluster: Cluster) -> None:
+def test_truncating_what_the_leader_has_is_seen(cluster: Cluster) -> None:
     cluster.appends(1, batch(2), followers=(2, 3))
     cluster.become(partition(2, 1))
     cluster.log.truncated(1, PARTITION, 3, leader_id=2)
@@ -412,7 +412,7 @@ def test_cutting_off_what_the_leader_has_is_seen(cluster: Cluster) -> None:
 
 
 @pytest.mark.rules("12")
-def test_what_compaction_left_may_end_before_the_cut(cluster: Cluster) -> None:
+def test_what_compaction_left_may_end_before_the_truncation(cluster: Cluster) -> None:
     cluster.logs.compacted.add(PARTITION)
     cluster.log.truncated(2, PARTITION, 0, leader_id=1, asked=2)
     assert not cluster.rules
@@ -517,7 +517,7 @@ def test_a_later_leader_does_not_take_any_sequence_behind_a_refused_batch(cluste
 
 
 @pytest.mark.rules("17")
-def test_what_was_cut_off_may_come_again(cluster: Cluster) -> None:
+def test_what_was_truncated_may_come_again(cluster: Cluster) -> None:
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=0))
     cluster.log.truncated(1, PARTITION, 2, leader_id=2)
     cluster.log.appended_as_leader(1, PARTITION, batch(2, producer=5, sequence=0))
@@ -534,7 +534,7 @@ def test_what_a_start_finds_is_what_was_there(cluster: Cluster) -> None:
 
 
 @pytest.mark.rules("12")
-def test_what_retention_had_deleted_is_not_cut_off(cluster: Cluster) -> None:
+def test_what_retention_had_deleted_is_not_truncated(cluster: Cluster) -> None:
     """An unclean leader may have less, from an earlier offset on."""
     cluster.appends(1, batch(2), batch(3), followers=())
     cluster.logs.of(1, PARTITION).deleted_below = 2
@@ -546,7 +546,7 @@ def test_what_retention_had_deleted_is_not_cut_off(cluster: Cluster) -> None:
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("compacted", [False, True])
-def test_a_power_cut_may_undo_a_truncation_with_all_that_came_after_it(cluster: Cluster, compacted: bool) -> None:
+def test_a_power_failure_may_undo_a_truncation_with_all_that_came_after_it(cluster: Cluster, compacted: bool) -> None:
     if compacted:
         cluster.logs.compacted.add(PARTITION)
     cluster.log.truncated(2, PARTITION, 1, leader_id=None)

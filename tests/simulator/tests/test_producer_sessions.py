@@ -121,7 +121,7 @@ def test_a_connection_that_breaks_costs_no_transaction() -> None:
     play(story)
 
 
-def test_a_host_that_is_cut_off_for_a_while_and_a_paused_process_keep_their_transaction(
+def test_a_host_that_is_isolated_for_a_while_and_a_paused_process_keep_their_transaction(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(network, "KEEPALIVE_S", 15.0)  # as in reality
@@ -129,8 +129,8 @@ def test_a_host_that_is_cut_off_for_a_while_and_a_paused_process_keep_their_tran
     async def story(world: ClusterWorld, program: Program) -> None:
         hosts = [node.host for node in world.nodes]
         for host in hosts:
-            world.network.cut(program.process.host, host)
-            world.network.cut(host, program.process.host)
+            world.network.break_link(program.process.host, host)
+            world.network.break_link(host, program.process.host)
         await asyncio.sleep(3 * LONGER_THAN_THE_GRACE_S)
         world.network.reconnect()
         program.process.paused = True

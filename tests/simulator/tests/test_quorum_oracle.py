@@ -62,7 +62,7 @@ def test_one_entry_is_applied_at_an_index() -> None:
 
 @pytest.mark.rules("25")
 @pytest.mark.parametrize(
-    ("cut", "append", "rules"),
+    ("removed", "append", "rules"),
     [
         ({3: 1, 4: 1}, {3: 2}, []),  # a conflict
         ({3: 1, 4: 1}, {2: 1, 3: 2, 4: 2}, []),
@@ -73,14 +73,14 @@ def test_one_entry_is_applied_at_an_index() -> None:
         ({2: 2, 3: 2}, {2: 3}, []),  # another entry 2 was
     ],
 )
-def test_a_journal_is_cut_where_it_conflicts_and_nowhere_else(
-    cut: dict[int, int], append: dict[int, int] | None, rules: list[int]
+def test_a_journal_is_truncated_where_it_conflicts_and_nowhere_else(
+    removed: dict[int, int], append: dict[int, int] | None, rules: list[int]
 ) -> None:
     quorum = Quorum()
     for node_id in (1, 2):
         quorum.oracle.opened(node_id, Log("11"))
     quorum.oracle.applies(1, 2, 1)
-    quorum.oracle.cuts(2, cut, append)
+    quorum.oracle.truncates(2, removed, append)
     assert quorum.rules == rules
 
 

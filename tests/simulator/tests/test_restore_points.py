@@ -152,13 +152,13 @@ def test_settings_permissions_and_offsets_come_back_and_a_topic_without_copies_i
 
 
 @pytest.mark.job("recovery")
-def test_records_that_a_power_cut_has_replaced_do_not_come_back_from_an_earlier_tail() -> None:
+def test_records_that_a_power_failure_has_replaced_do_not_come_back_from_an_earlier_tail() -> None:
     async def scenario(it: Cluster) -> None:
         await it.create({"flush.messages": NO_SYNCS}, on=2)
         await it.write(range(20))
         await it.back_up()
         it.world.disk_random = Mock(random=lambda: 0.0, randint=min)  # the files stay, without their unsynced data
-        it.world.brokers[2].cut_power()
+        it.world.brokers[2].fail_power()
         it.world.brokers[2].start()
         await it.write(range(100, 130))
         await it.back_up()

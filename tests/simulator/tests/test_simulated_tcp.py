@@ -343,10 +343,10 @@ def test_a_window_is_all_that_is_under_way() -> None:
     run_simulated(scenario)
 
 
-def test_a_way_that_is_cut_holds_bytes_up_for_however_long() -> None:
+def test_a_way_that_is_broken_holds_bytes_up_for_however_long() -> None:
     async def scenario(hosts: SimulatedHosts) -> None:
         client, server = await pair(hosts)
-        hosts.network.cut(hosts.client.host, hosts.server.host)
+        hosts.network.break_link(hosts.client.host, hosts.server.host)
         client.transport.write(b"question")
         server.transport.write(b"the other way is open")
         await asyncio.sleep(3 * KEEPALIVE_S)

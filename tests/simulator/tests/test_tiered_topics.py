@@ -193,7 +193,7 @@ def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
         await it.write(20)
         await it.configure({"segment.ms": "1000"})
         node, path = it.leader_node, it.leader.log.segments.active.path
-        node.cut_power()
+        node.fail_power()
         assert b"%0100d" % 19 in node.disk.contents()[path], "a retry of an uploaded batch would be written twice"
         node.disk.overwrite(path, b"")
         node.start()
@@ -205,13 +205,13 @@ def test_a_leader_that_has_lost_uploaded_records_goes_on_after_them() -> None:
 
 
 @pytest.mark.rules("17")
-def test_a_power_cut_does_not_cost_the_producers_of_the_history() -> None:
+def test_a_power_failure_does_not_cost_the_producers_of_the_history() -> None:
     async def scenario(it: Tiered) -> None:
         await it.write(1, settles=False)
         await it.write(30)
         it.leader_node.disk.sync_folder(it.leader.log.directory)  # otherwise the deleted segments come back
         with patch.object(it.world.disk_random, "random", return_value=0.0):  # what is not synced is lost
-            (node := it.leader_node).cut_power()
+            (node := it.leader_node).fail_power()
         node.start()
         await asyncio.sleep(5)
         assert it.leader.log.log_start_offset > 0 and len(it.leader.log.producers.states) == 2

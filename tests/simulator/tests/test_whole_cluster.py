@@ -114,7 +114,7 @@ def test_a_replica_that_comes_back_after_its_log_was_set_aside_starts_empty() ->
         await world.until(lambda: not segments(), "the log is set aside")
 
         for other in (1, 2):  # keeps the new log empty while the oracles look at it
-            world.network.cut(broker.host, world.brokers[other].host)
+            world.network.break_link(broker.host, world.brokers[other].host)
         reassign([1, 2, 3])
         await world.until(lambda: bool(segments()), "the broker has a new log")
 

@@ -314,8 +314,8 @@ class BucketWorld:
         if not node.running:
             node.start()
 
-    async def cut_power(self) -> None:
-        (node := self.leader(self.random.choice(TOPICS))).cut_power()
+    async def fail_power(self) -> None:
+        (node := self.leader(self.random.choice(TOPICS))).fail_power()
         await self.kill(node)
 
     async def pause(self) -> None:
@@ -328,7 +328,7 @@ class BucketWorld:
         node = self.leader("tiered")
         ways = [way for each in self.world.nodes for way in ((node.host, each.host), (each.host, node.host))]
         for way in ways:
-            self.world.network.cut(*way)
+            self.world.network.break_link(*way)
         await asyncio.sleep(2)
         self.world.network.reconnect(ways)
 
@@ -657,7 +657,7 @@ class BucketWorld:
 
 
 FAULTS: Final[tuple[Callable[[BucketWorld], Awaitable[None]], ...]] = (
-    *(BucketWorld.kill, BucketWorld.cut_power, BucketWorld.pause, BucketWorld.depose, BucketWorld.forsake),
+    *(BucketWorld.kill, BucketWorld.fail_power, BucketWorld.pause, BucketWorld.depose, BucketWorld.forsake),
     *(BucketWorld.shift_clock, BucketWorld.outage, BucketWorld.damage_object, BucketWorld.damage_segment),
     *(BucketWorld.trim, BucketWorld.retain, BucketWorld.toggle_tiering, BucketWorld.stop_copying),
     *(BucketWorld.reassign, BucketWorld.reassign, BucketWorld.recreate),

@@ -161,7 +161,7 @@ def cut_off_in_the_middle(network: ChangingQuorum) -> None:
         return
     network.heal()
     network.run(network.random.randrange(100))
-    network.cut_off(leader.node_id)
+    network.isolate(leader.node_id)
     for voter in network.random.sample(sorted(voters.keys() - {leader.node_id}), k=min(2, len(voters) - 1)):
         network.remove(voter)
         network.run(network.random.randrange(10))

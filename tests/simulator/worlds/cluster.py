@@ -171,7 +171,7 @@ class ControllerNode(Node):
         self.disk.kill()
         self.server = None
 
-    def cut_power(self) -> None:
+    def fail_power(self) -> None:
         """Like `kill`, but data that was not synced may be lost."""
         self.kill()
         self.world.transcript.note(f"power {self.name}")
@@ -256,14 +256,14 @@ class BrokerNode(Node):
         epoch = None if server is None or server._components is None else server.components.lifecycle._broker_epoch
         return -1 if epoch is None else epoch
 
-    def cut_power(self) -> None:
+    def fail_power(self) -> None:
         """Like `kill`, but data that was not synced may be lost."""
         # Epochs are offsets of metadata. This counts a registration even if the broker has not heard of it yet.
         known = [node.server._machine.image.end_offset for node in self.world.controllers.values() if node.server]
         self.lost_data_in_epoch = max(self.epoch, self.lost_data_in_epoch, *known)
         self.kill()
         self.world.transcript.note(f"power {self.name}")
-        self.disk.power_cut(self.world.disk_random)
+        self.disk.power_failure(self.world.disk_random)
 
 
 class ClusterWorld:

@@ -98,7 +98,7 @@ class Broker:
         self.epoch = BrokerEpoch(0)
         self.running: Partition | None = None
         self.has_failed = False
-        self.is_cut_off = False  # from the other brokers, not from the controllers
+        self.is_isolated = False  # from the other brokers, not from the controllers
         self._known: tuple[PartitionLog, int, int, list[Record]] | None = None
         self.begin()
 
@@ -223,7 +223,7 @@ class History:
     def settle(self) -> None:
         """Ends all faults and lets all replicas catch up. :raises Violation: their logs still differ."""
         for broker in self._brokers.values():
-            broker.is_cut_off = False
+            broker.is_isolated = False
             self._start(broker)
         for broker in self._brokers.values():
             self._unfence(broker)
@@ -358,10 +358,10 @@ class History:
             partition.suspend(KafkaStorageError("the disk has failed"))
 
     def _cut(self, broker: Broker, *_: int) -> None:
-        broker.is_cut_off = True
+        broker.is_isolated = True
 
     def _heal(self, broker: Broker, *_: int) -> None:
-        broker.is_cut_off = False
+        broker.is_isolated = False
 
     def _fence(self, broker: Broker, *_: int) -> None:
         if self._active.pop(broker.broker_id, None) is not None and broker.broker_id in self._image.isr:
@@ -473,7 +473,7 @@ class History:
         if partition is None or partition.leader is not None or partition.leader_id is None or not partition.may_fetch:
             return False
         there = self._brokers[partition.leader_id]
-        if broker.is_cut_off or there.running is None:
+        if broker.is_isolated or there.running is None:
             return False
         asking = FollowerSession(broker.broker_id, there.broker_id, Random(1))
         asking.partitions[partition.key] = partition

@@ -32,7 +32,7 @@ class Writers:
         self._committed = 0
         self._acknowledged: Callable[[], None] = lambda: None
 
-    async def write_until(self, count: int, cut_power: Callable[[], None]) -> None:
+    async def write_until(self, count: int, fail_power: Callable[[], None]) -> None:
         """Cuts the power at once when each client has had an acknowledgement, and this many more have arrived."""
         world = self._world
         process: Process = world.client("writers", next(self._hosts))
@@ -44,7 +44,7 @@ class Writers:
             served.add(asyncio.current_task())
             left -= len(served) == len(tasks)
             if not left:
-                cut_power()
+                fail_power()
                 process.alive = False  # or a later commit would hide a lost one
                 world.network.died(process)
 

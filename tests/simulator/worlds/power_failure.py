@@ -81,9 +81,9 @@ class PowerFailures:
                     for broker in world.brokers.values():
                         broker.disk.write_back()
             if writers is None:
-                self._cut_power()
+                self._fail_power()
             else:
-                await writers.write_until(random.randint(1, 40), self._cut_power)
+                await writers.write_until(random.randint(1, 40), self._fail_power)
                 await self._start_all_but_one()
             await self._start_all()
             await self._check_fenced()
@@ -101,12 +101,12 @@ class PowerFailures:
         self._findings.raise_first()
         task.result()
 
-    def _cut_power(self) -> None:
+    def _fail_power(self) -> None:
         world = self._world
         for broker in world.brokers.values():
-            broker.cut_power()
+            broker.fail_power()
         for controller in world.controllers.values():
-            controller.cut_power()
+            controller.fail_power()
 
     async def _start_all_but_one(self) -> None:
         world = self._world

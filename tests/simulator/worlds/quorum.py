@@ -105,7 +105,7 @@ class QuorumWorld:
         self.config = config
         self.voters = [NodeId(number) for number in range(nodes)]
         self.controllers = {voter: Controller(voter, self.random) for voter in self.voters}
-        self.cut: set[tuple[NodeId, NodeId]] = set()  # (from, to)
+        self.broken: set[tuple[NodeId, NodeId]] = set()  # (from, to)
         self.drop = self.duplicate = self.delay = 0.0
         self.committed: dict[int, Entry] = {}
         self.leader_of_term: dict[int, NodeId] = {}
@@ -182,14 +182,14 @@ class QuorumWorld:
         marker = self.controllers[node_id].disk.read(FOLDER / MARKER)
         return marker is not None and b"state=learner" not in marker
 
-    def cut_off(self, node_id: NodeId) -> None:
+    def isolate(self, node_id: NodeId) -> None:
         """Stops all messages to and from this node."""
         for other in self.controllers:
-            self.cut |= {(node_id, other), (other, node_id)}
+            self.broken |= {(node_id, other), (other, node_id)}
 
     def heal(self) -> None:
         """Ends all faults of the network."""
-        self.cut.clear()
+        self.broken.clear()
         self.drop = self.duplicate = self.delay = 0.0
 
     # Clients.
@@ -284,7 +284,7 @@ class QuorumWorld:
     def _send(self, sender: Controller, outbox: list[tuple[NodeId, RaftMessage]]) -> None:
         for node_id, message in outbox:
             self.messages += 1
-            if (sender.node_id, node_id) in self.cut or self.random.random() < self.drop:
+            if (sender.node_id, node_id) in self.broken or self.random.random() < self.drop:
                 continue
             copies = 2 if self.random.random() < self.duplicate else 1
             data = message.SerializeToString()
@@ -296,7 +296,7 @@ class QuorumWorld:
 
     def _deliver(self, sender: NodeId, node_id: NodeId, data: bytes) -> None:
         controller = self.controllers[node_id]
-        if controller.core is None or (sender, node_id) in self.cut:
+        if controller.core is None or (sender, node_id) in self.broken:
             return
         message = RaftMessage.FromString(data)
         try:
@@ -402,9 +402,9 @@ def random_fault(network: QuorumWorld) -> None:
     controller = network.controllers[node_id]
     match random.randrange(14):
         case 0:
-            network.cut_off(node_id)
+            network.isolate(node_id)
         case 1:
-            network.cut.add((node_id, random.choice(network.voters)))
+            network.broken.add((node_id, random.choice(network.voters)))
         case 2 | 3:
             network.heal()
         case 4:

@@ -104,17 +104,17 @@ class Run:
             await random.choice(running).stop()
         elif kind == "power" and running and self.syncs:
             for broker in random.sample(running, random.choice((1, len(running)))):
-                await broker.cut_power(has_synced=True)
+                await broker.fail_power(has_synced=True)
         elif kind == "power" and running:
-            await self._cut_power(random.choice(running))
+            await self._fail_power(random.choice(running))
         elif kind == "cut":
-            cluster.cut(*random.sample([1, 2, 3], 2), break_streams=random.random() < 0.5)
+            cluster.break_link(*random.sample([1, 2, 3], 2), break_streams=random.random() < 0.5)
         elif kind == "cut_controller":
-            cluster.cut(0, random.choice([1, 2, 3]), break_streams=True)
+            cluster.break_link(0, random.choice([1, 2, 3]), break_streams=True)
         elif kind == "isolate":
             victim = random.choice([1, 2, 3])
             for other in {0, 1, 2, 3} - {victim}:
-                cluster.cut(victim, other, break_streams=random.random() < 0.5)
+                cluster.break_link(victim, other, break_streams=random.random() < 0.5)
         elif kind == "reconnect":
             cluster.reconnect_all()
         elif kind == "controller":
@@ -127,7 +127,7 @@ class Run:
         elif kind == "min_isr":
             cluster.configure(TOPIC, {"min.insync.replicas": random.choice(("1", "2", "3", None))})
 
-    async def _cut_power(self, victim: SimulatedBroker) -> None:
+    async def _fail_power(self, victim: SimulatedBroker) -> None:
         """Rule 19: without syncs, the broker may lose what it acked, as long as another member of each ISR does not."""
         others = {
             broker.broker_id
@@ -137,7 +137,7 @@ class Run:
         if all(others & set(image.isr) for _, image in self.cluster.image.partitions()):
             self.cluster.reconnect_all()
             before = victim.epoch
-            await victim.cut_power()
+            await victim.fail_power()
             await victim.start()
             await self.cluster.until(lambda: victim.epoch != before)
 
@@ -255,10 +255,10 @@ def play(seed: int) -> None:
     def truncating(state: ReplicaState, offset: Offset) -> None:
         before = read_log(state.log)
         truncate(state, offset)
-        cut = {base: data for base, data in before.items() if base >= state.log.log_end_offset}
+        removed = {base: data for base, data in before.items() if base >= state.log.log_end_offset}
         managers = (broker.manager for broker in runs[0].cluster.brokers.values() if broker.manager is not None)
         replicas = (replica for manager in managers for replica in manager.partitions.by_key.values())
-        runs[0].oracles.truncated(next(replica for replica in replicas if replica.log is state.log), cut)
+        runs[0].oracles.truncated(next(replica for replica in replicas if replica.log is state.log), removed)
 
     async def main(loop: VirtualLoop) -> None:
         runs.append(Run(loop, seed))

@@ -178,13 +178,13 @@ class SimulatedBroker:
         await log_manager.shutdown(clean=False)
         self.disk.crash()
 
-    async def cut_power(self, *, has_synced: bool = False) -> None:
+    async def fail_power(self, *, has_synced: bool = False) -> None:
         """Like `kill`, but data that was not synced to the disk may be lost. If the broker `has_synced` all that it
         acknowledged, the oracles do not excuse any loss."""
         if not has_synced:
             self.lost_data_in_epoch = self.epoch
         await self.kill()
-        self.disk.power_cut(self.cluster.random)
+        self.disk.power_failure(self.cluster.random)
 
     def segment(self, topic: str, number: int) -> str:
         """The path of a partition's first segment on this broker."""
@@ -231,7 +231,7 @@ class ReplicaWorld:
         self.errors: list[Exception] = []
         self.workers: dict[int, int] = {}  # brokers that register as the worker of another one
         self.brokers = {BrokerId(number): self.new_broker(BrokerId(number)) for number in range(1, brokers + 1)}
-        self._cut: set[frozenset[int]] = set()  # pairs; 0 is the controller
+        self._broken: set[frozenset[int]] = set()  # pairs; 0 is the controller
         self._streams: list[SimulatedStream] = []
         self._changed = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -370,21 +370,21 @@ class ReplicaWorld:
     # --- the network -----------------------------------------------------------------------------------------
 
     def linked(self, one: int, other: int) -> bool:
-        return frozenset((one, other)) not in self._cut
+        return frozenset((one, other)) not in self._broken
 
     def controller_reachable(self, broker_id: BrokerId) -> bool:
         return self.linked(broker_id, 0)
 
-    def cut(self, one: int, other: int, *, break_streams: bool) -> None:
+    def break_link(self, one: int, other: int, *, break_streams: bool) -> None:
         """Cuts a link (0: the controller). Streams over it hang, or break at once."""
-        self._cut.add(frozenset((one, other)))
+        self._broken.add(frozenset((one, other)))
         if break_streams:
             for stream in list(self._streams):
                 if {stream.follower, stream.leader} == {one, other}:
                     stream.break_off()
 
     def reconnect_all(self) -> None:
-        self._cut.clear()
+        self._broken.clear()
         for stream in self._streams:
             stream.reconnected()
 

@@ -127,7 +127,7 @@ class Oracles:
             data = records[position : position + header.size_bytes]
             assert seen.setdefault(header.base_offset, data) == data, "rule 3: what was consumed has changed"
 
-    def truncated(self, partition: Partition, cut: dict[int, bytes]) -> None:
+    def truncated(self, partition: Partition, removed: dict[int, bytes]) -> None:
         """Rule 12: a follower never truncates records that its leader has."""
         self.truncations += 1
         image = self._cluster.image.partition(*partition.topic_id_partition)
@@ -135,7 +135,7 @@ class Oracles:
             return
         leaders = self._log_of(image.leader, partition.topic_id_partition)
         theirs = {} if leaders is None else read_log(leaders)
-        for base_offset, data in cut.items():
+        for base_offset, data in removed.items():
             assert theirs.get(base_offset) != data, f"rule 12: {partition} at {base_offset} is cut off and the leader's"
 
     # --- at the end ------------------------------------------------------------------------------------------

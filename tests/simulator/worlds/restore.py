@@ -265,7 +265,7 @@ class RestoreWorld:
         self.bucket.is_down |= kind == "outage"
         {"kill": node.kill, "stop": node.request_stop, "pause": node.pause}.get(kind, lambda: None)()
         for way in ways if kind == "cut" else ():
-            world.network.cut(*way)
+            world.network.break_link(*way)
         await asyncio.sleep(random.choice((0.3, 2.0)))
         self.bucket.is_down = False
         node.resume()

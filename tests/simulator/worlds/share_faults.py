@@ -38,7 +38,7 @@ async def outrun(world: ShareWorld) -> None:
 
 async def _replace_unnoticed(world: ShareWorld, leader: int) -> None:
     await produce(world, world.random)
-    world.cut(0, leader, break_streams=False)
+    world.break_link(0, leader, break_streams=False)
     world.elect(JOBS, 0)
     for _ in range(0 if world.stopping or world.is_resetting else 2):
         world.start_member()
@@ -57,7 +57,7 @@ async def strand(world: ShareWorld) -> None:
     await produce(world, world.random)  # so that its members have something to acknowledge
     for _ in range(58):  # other faults reconnect all links when they end
         for other in set(world.brokers) - {leader}:
-            world.cut(leader, other, break_streams=True)
+            world.break_link(leader, other, break_streams=True)
         await asyncio.sleep(0.1)
     if broker.serves:
         await broker.kill()
@@ -151,15 +151,15 @@ async def unclean(world: ShareWorld) -> None:
     world.is_damaged = world.has_lost_records = history.may_go_back = True
     broker = world.brokers[partition.leader]
     for other in set(partition.replicas) - {partition.leader}:
-        world.cut(partition.leader, other, break_streams=True)
-    world.cuts_calls = False
+        world.break_link(partition.leader, other, break_streams=True)
+    world.drops_calls = False
     await asyncio.sleep(1.5)
     if broker.serves:
         await broker.kill()
         await asyncio.sleep(0.6)
         world.note(f"unclean election: {world.controller.elect(JOBS, 0, unclean=True).name}")
         world.note_revived_records()
-    world.cuts_calls = True
+    world.drops_calls = True
     world.reconnect_all()
     if not broker.running:
         await broker.start()

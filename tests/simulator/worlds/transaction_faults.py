@@ -50,12 +50,12 @@ async def usurp(world: TransactionWorld) -> None:
     leader = world.partition(topic, number).leader
     for other in world.brokers:
         if leader not in (None, other):
-            world.cut(int(leader or 0), other, break_streams=False)
-    world.cuts_calls = False
+            world.break_link(int(leader or 0), other, break_streams=False)
+    world.drops_calls = False
     await asyncio.sleep(world.random.choice((0.01, 0.05)))
     world.elect(topic, number)
     await asyncio.sleep(0.2)
-    world.cuts_calls = True
+    world.drops_calls = True
     world.reconnect_all()
 
 
@@ -66,7 +66,7 @@ async def depose(world: TransactionWorld) -> None:
     leader = world.partition(topic, number).leader
     if leader is not None:
         world.unaware = leader
-        world.cut(0, leader, break_streams=False)
+        world.break_link(0, leader, break_streams=False)
         world.elect(topic, number)
         await asyncio.sleep(world.random.choice((0.5, 1.5)))
         world.unaware = None
@@ -75,14 +75,14 @@ async def depose(world: TransactionWorld) -> None:
 
 async def cut(world: TransactionWorld) -> None:
     """Two brokers cannot reach one another."""
-    world.cut(*world.random.sample(sorted(world.brokers), 2), break_streams=world.random.random() < 0.5)
+    world.break_link(*world.random.sample(sorted(world.brokers), 2), break_streams=world.random.random() < 0.5)
     await asyncio.sleep(world.random.choice((0.1, 0.5, 1.0)))
     world.reconnect_all()
 
 
 async def cut_controller(world: TransactionWorld) -> None:
     """A broker gets no metadata for some time, and may be replaced without knowing it."""
-    world.cut(0, world.random.choice(sorted(world.brokers)), break_streams=True)
+    world.break_link(0, world.random.choice(sorted(world.brokers)), break_streams=True)
     await asyncio.sleep(world.random.choice((0.1, 0.5, 1.0)))
     world.reconnect_all()
 
@@ -149,7 +149,7 @@ async def recreate_topic(world: TransactionWorld) -> None:
         world.metadata_delays_ms = _LATE_MS
         world.create("new", 1)
         return
-    world.cut(0, coordinator, break_streams=False)
+    world.break_link(0, coordinator, break_streams=False)
     world.create("new", 1)
     await asyncio.sleep(0.35)
     world.reconnect_all()

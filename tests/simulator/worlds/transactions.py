@@ -82,7 +82,7 @@ class TransactionWorld(ReplicaWorld):
         self.append_count = 0
         self._faults: list[tuple[int, str]] = []
         self._opened_ms: list[int] = []  # when each connection of a client was opened
-        self.cuts_calls = True
+        self.drops_calls = True
         self.unaware: BrokerId | None = None  # a leader that was replaced; it still sends clients to itself
         self._holders: dict[str, int] = {}  # how many processes have begun with a transactional id
         self._beginning: dict[str, set[int]] = {}  # those that have no answer yet, by transactional id
@@ -134,7 +134,7 @@ class TransactionWorld(ReplicaWorld):
 
     def _may_call(self, source: int, target: int) -> bool:
         """A link that was cut may carry requests still, and hold up the copies of records alone."""
-        return self.linked(source, target) or not self.cuts_calls
+        return self.linked(source, target) or not self.drops_calls
 
     async def _deliver_late(self, source: int, target: BrokerId, work: Callable[[Any], Awaitable[Any]]) -> None:
         await asyncio.sleep(self.random.choice(_HELD_S))

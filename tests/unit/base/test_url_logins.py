@@ -41,7 +41,7 @@ def test_other_texts_stay(text):
     assert hide_logins(text) == text
 
 
-def test_a_reason_that_is_cut_inside_a_login_keeps_nothing_of_it():
+def test_a_reason_that_is_truncated_inside_a_login_keeps_nothing_of_it():
     reason = dead_letter_reason(f"{'x' * 980} https://ann:{'secret' * 50}@example.org/{'y' * 100}")
     assert len(reason) == 1000
     assert "secret" not in reason

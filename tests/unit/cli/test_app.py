@@ -632,7 +632,9 @@ def test_version_and_help(klamm: Klamm) -> None:
 
 
 @pytest.mark.parametrize("group", ["", "topics", "partitions", "groups", "broker", "controller", "demo"])
-def test_help_fits_80_columns_without_being_cut(klamm: Klamm, monkeypatch: pytest.MonkeyPatch, group: str) -> None:
+def test_help_fits_80_columns_without_being_truncated(
+    klamm: Klamm, monkeypatch: pytest.MonkeyPatch, group: str
+) -> None:
     monkeypatch.setenv("COLUMNS", "80")
     shown = klamm(*group.split(), "--help").output
     assert max(map(len, shown.splitlines())) <= 80

@@ -508,11 +508,11 @@ def test_dump_log(tmp_path: Path) -> None:
     assert documents[-1]["error"] is None
 
 
-@pytest.mark.parametrize("cut", [1, 50, 100])
-def test_dump_log_of_a_damaged_segment(tmp_path: Path, cut: int) -> None:
+@pytest.mark.parametrize("lost_bytes", [1, 50, 100])
+def test_dump_log_of_a_damaged_segment(tmp_path: Path, lost_bytes: int) -> None:
     file = segment(tmp_path)
     data = bytearray(file.read_bytes())
-    file.write_bytes(data[:-cut])
+    file.write_bytes(data[:-lost_bytes])
     shown = klamm("dump-log", str(file))
     assert shown.exit_code == 1 and "damaged at byte" in shown.stdout
     data[70] ^= 1

@@ -73,7 +73,7 @@ def test_the_summary_of_a_command_is_the_start_of_its_help(command: LazyCommand)
 
 
 @pytest.mark.parametrize("group", [command.name for command in COMMANDS if isinstance(command.load(), Commands)])
-def test_no_description_of_a_command_is_cut(group: str) -> None:
+def test_no_description_of_a_command_is_truncated(group: str) -> None:
     shown = run_klamm(group, "--help", environment={"COLUMNS": "80"}, is_known=True).stdout
     commands = shown.partition("Commands:\n")[2].partition("\n\n")[0].splitlines()
     assert commands and not [line for line in commands if line.endswith("..") or not line.endswith(".")]

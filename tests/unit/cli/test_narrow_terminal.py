@@ -114,7 +114,7 @@ def printed_by(command: str) -> str:
 
 
 @pytest.mark.parametrize("command", TABLES)
-def test_nothing_is_cut(command: str) -> None:
+def test_nothing_is_truncated(command: str) -> None:
     shown = printed_by(command)
     for name in TABLES[command]:
         assert name in shown, shown

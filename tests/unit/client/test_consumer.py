@@ -418,7 +418,7 @@ def test_an_offset_out_of_range_is_an_error_where_nothing_resets_it() -> None:
     run(body, records=10, auto_offset_reset="none")
 
 
-def test_kip_320_a_log_cut_below_what_was_read_is_noticed() -> None:
+def test_kip_320_a_log_truncated_below_what_was_read_is_noticed() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert len(await read(consumer, 30)) == 30
         partition = cluster.partition("orders")
@@ -430,7 +430,7 @@ def test_kip_320_a_log_cut_below_what_was_read_is_noticed() -> None:
     run(body, "orders", records=30, fetch_max_wait_ms=50)
 
 
-def test_kip_320_a_log_cut_below_what_was_read_is_an_error_where_nothing_resets_it() -> None:
+def test_kip_320_a_log_truncated_below_what_was_read_is_an_error_where_nothing_resets_it() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)

@@ -46,7 +46,7 @@ class Wire:
         self.sent.put_nowait(heartbeat)
         await until(lambda: len(self.responses) > count or self.ended)
 
-    async def cut(self) -> None:
+    async def disconnect(self) -> None:
         for task in self._tasks:
             task.cancel()
         await asyncio.wait(self._tasks)
@@ -86,7 +86,7 @@ def test_a_broker_is_unfenced_when_it_has_replayed_its_registration_and_is_infor
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
         await until(lambda: not wire.responses[-1].is_fenced)  # pushed without a heartbeat
-        await wire.cut()
+        await wire.disconnect()
 
     run(test)
 
@@ -97,7 +97,7 @@ def test_a_broken_stream_fences_after_the_grace() -> None:
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
         began_ms = now_ms()
-        await wire.cut()
+        await wire.disconnect()
         await until(lambda: fenced(node))
         assert 100 <= round(now_ms() - began_ms) < 110
 
@@ -113,7 +113,7 @@ def test_a_closed_port_ends_the_grace(probes: list[bool | None], after_ms: int) 
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
         began_ms, node.probes = now_ms(), list(probes)
-        await wire.cut()
+        await wire.disconnect()
         await until(lambda: fenced(node))
         assert after_ms <= round(now_ms() - began_ms) < after_ms + 10
 
@@ -133,7 +133,7 @@ def test_the_grace_lasts_while_a_connection_to_the_port_stays_open_but_not_beyon
         node.port_connection = asyncio.Event()
         if open_ms is not None:
             asyncio.get_running_loop().call_later(open_ms / 1000, node.port_connection.set)
-        await wire.cut()
+        await wire.disconnect()
         await until(lambda: fenced(node))
         assert fenced_after_ms - 10 <= now_ms() - began_ms < fenced_after_ms + 110
         await asyncio.sleep(0.2)
@@ -148,13 +148,13 @@ def test_the_port_of_a_broker_that_is_back_is_left_alone() -> None:
         await old.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
         node.probes = [False, True]
-        await old.cut()
+        await old.disconnect()
         await until(lambda: node.probes == [True])
         new = Wire(node)
         await new.beat(epoch, epoch + 2)
         await asyncio.sleep(0.2)
         assert (fenced(node), node.probes) == (False, [True])
-        await new.cut()
+        await new.disconnect()
 
     run(test, crash_grace_ms=150)
 
@@ -166,10 +166,10 @@ def test_a_stream_that_replaces_another_keeps_the_session() -> None:
         await until(lambda: not fenced(node))
         new = Wire(node)
         await new.beat(epoch, epoch + 2)
-        await old.cut()
+        await old.disconnect()
         await asyncio.sleep(0.15)
         assert not fenced(node)
-        await new.cut()
+        await new.disconnect()
 
     run(test, crash_grace_ms=50)
 
@@ -179,12 +179,12 @@ def test_a_stream_that_comes_back_within_the_grace_is_forgiven() -> None:
         old = Wire(node)
         await old.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
-        await old.cut()
+        await old.disconnect()
         new = Wire(node)
         await new.beat(epoch, epoch + 2)
         await asyncio.sleep(0.2)
         assert not fenced(node)
-        await new.cut()
+        await new.disconnect()
 
     run(test, crash_grace_ms=150)
 
@@ -198,7 +198,7 @@ def test_silence_fences_after_the_session_time_out() -> None:
         await until(lambda: fenced(node))
         assert 195 <= now_ms() - began_ms < 250
         await until(lambda: wire.responses[-1].is_fenced)
-        await wire.cut()
+        await wire.disconnect()
 
     run(test, session_timeout_ms=200)
 
@@ -210,12 +210,12 @@ def test_a_stale_epoch_and_an_unknown_broker_get_an_error_and_the_stream_ends() 
         await stale.beat(epoch - 1)
         await until(lambda: stale.ended)
         assert stale.responses[-1].error_code == ErrorCode.STALE_BROKER_EPOCH
-        await stale.cut()
+        await stale.disconnect()
         unknown = Wire(node)
         unknown.sent.put_nowait(BrokerHeartbeat(broker_id=9, broker_epoch=1))
         await until(lambda: unknown.ended)
         assert unknown.responses[-1].error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
-        await unknown.cut()
+        await unknown.disconnect()
 
     run(test)
 
@@ -227,12 +227,12 @@ def test_streams_end_when_the_controller_resigns_and_a_new_one_gives_a_full_sess
         await until(lambda: not fenced(node))
         node.raft.follow(1)
         await until(lambda: wire.ended)
-        await wire.cut()
+        await wire.disconnect()
         refused = Wire(node)
         await refused.beat(epoch, epoch + 1)
         await until(lambda: refused.ended)
         assert refused.responses[-1].error_code == ErrorCode.NOT_CONTROLLER
-        await refused.cut()
+        await refused.disconnect()
         node.raft.lead()
         await until(lambda: node.controller.is_active)
         began_ms = now_ms()
@@ -248,7 +248,7 @@ def test_a_proposal_of_unknown_outcome_is_made_again() -> None:
         wire = Wire(node)
         await wire.beat(epoch, epoch + 1)
         await until(lambda: not fenced(node))
-        await wire.cut()
+        await wire.disconnect()
 
     run(test)
 
@@ -262,7 +262,7 @@ def test_a_broker_that_wants_to_leave_is_informed_when_it_may_without_asking_aga
         await wire.beat(epoch, epoch + 10, want_shutdown=True)
         await until(lambda: wire.responses[-1].should_shut_down)
         assert node.machine.image.brokers[BrokerId(1)].in_controlled_shutdown
-        await wire.cut()
+        await wire.disconnect()
         await until(lambda: fenced(node))
 
     run(test)
@@ -290,7 +290,7 @@ def test_all_brokers_learn_whose_disk_is_full_and_whoever_asks_how_full_each_is(
             await until(lambda: list(wire.responses[-1].full_brokers) == [1] * crowded)  # noqa: B023
             assert node.sessions.disks() == [disk]
             assert node.sessions.full_brokers == {1} if crowded else not node.sessions.full_brokers
-        await wire.cut()
+        await wire.disconnect()
         assert node.sessions.disks() == []
 
     run(test)
@@ -305,7 +305,7 @@ def test_the_problems_of_a_broker_last_until_it_sends_others_or_its_stream_ends(
         assert node.sessions.problems() == {1: report}
         wire.sent.put_nowait(BrokerHeartbeat(broker_id=1, broker_epoch=epoch, problems=ProblemReport()))
         await until(lambda: node.sessions.problems() == {1: ProblemReport()})
-        await wire.cut()
+        await wire.disconnect()
         assert node.sessions.problems() == {}
 
     run(test)

@@ -89,11 +89,11 @@ def test_a_standby_must_be_in_touch_with_the_active_controller(
 
 def test_the_quorum_is_described_by_the_controller_that_knows_most() -> None:
     deposed = DescribeQuorumResponse(controller_epoch=1, controller_id=1, active_controller_id=1)
-    cut_off = DescribeQuorumResponse(controller_epoch=2, controller_id=2, active_controller_id=-1)
+    isolated = DescribeQuorumResponse(controller_epoch=2, controller_id=2, active_controller_id=-1)
     standby = DescribeQuorumResponse(controller_epoch=2, controller_id=3, active_controller_id=4)
     active = DescribeQuorumResponse(controller_epoch=2, controller_id=4, active_controller_id=4)
-    assert newest_quorum([deposed, cut_off, standby, active]) is active
-    assert newest_quorum([deposed, cut_off, standby]) is standby
+    assert newest_quorum([deposed, isolated, standby, active]) is active
+    assert newest_quorum([deposed, isolated, standby]) is standby
 
 
 def test_a_controller_that_waits_for_its_vote_is_a_problem() -> None:

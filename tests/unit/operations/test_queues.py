@@ -11,7 +11,7 @@ from klamm.client import ConsumerRecord, KafkaError, OffsetAndMetadata, Producer
 from klamm.client.admin.share_structs import ShareOffsets, ShareRange, ShareRecordState, ShareSnapshot
 from klamm.client.sent_back import Progress
 from klamm.console.records.masks import Mask, mask_of_record
-from klamm.operations.archive.share_groups import cut_off
+from klamm.operations.archive.share_groups import trimmed
 from klamm.operations.dead_letters import (
     DeadLetter,
     LostJobError,
@@ -153,9 +153,9 @@ def test_a_backlog_says_what_it_lacks() -> None:
 def test_a_restore_forgets_the_jobs_that_the_backup_lacks() -> None:
     ranges = ShareRange(12, 12, OPEN, 2), ShareRange(13, 16, DONE, 0), ShareRange(18, 30, DONE, 0)
     snapshot = ShareSnapshot(12, ranges)
-    assert cut_off(snapshot, 31) == snapshot
-    assert cut_off(snapshot, 15) == ShareSnapshot(12, (ranges[0], ShareRange(13, 14, DONE, 0)))
-    assert cut_off(snapshot, 10) == ShareSnapshot(10)
+    assert trimmed(snapshot, 31) == snapshot
+    assert trimmed(snapshot, 15) == ShareSnapshot(12, (ranges[0], ShareRange(13, 14, DONE, 0)))
+    assert trimmed(snapshot, 10) == ShareSnapshot(10)
 
 
 def test_the_masks_of_a_topic_hold_for_its_dead_letters() -> None:

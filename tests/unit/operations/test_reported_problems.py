@@ -48,7 +48,7 @@ def test_a_controller_that_is_gone_is_not_said_to_wait_for_brokers() -> None:
     assert replace(status(reported), active_controller=None).problems == ["there is no active controller"]
 
 
-def test_a_long_list_is_cut() -> None:
+def test_a_long_list_is_truncated() -> None:
     faults = tuple(replace(DAMAGED, message=f"Offset {number} is damaged.") for number in range(SHOWN_MAX + 1))
     assert status(ProblemList(faults, faults_left_out=3)).problems[SHOWN_MAX:] == ["and 4 more problems"]
 

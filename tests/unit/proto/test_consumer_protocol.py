@@ -84,7 +84,7 @@ def test_an_assignment_has_kafka_pythons_bytes(assignment: ConsumerProtocolAssig
 
 @pytest.mark.job("slow")
 @given(subscriptions(), st.data())
-def test_a_cut_off_subscription_is_refused(subscription: ConsumerProtocolSubscription, data: st.DataObject) -> None:
+def test_a_truncated_subscription_is_refused(subscription: ConsumerProtocolSubscription, data: st.DataObject) -> None:
     encoded = subscription.encode()
     size = data.draw(st.integers(0, len(encoded) - 1))
     with pytest.raises(ConsumerProtocolError):

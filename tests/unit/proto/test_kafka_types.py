@@ -98,7 +98,7 @@ def test_any_bytes_are_values_or_the_one_error(data: bytes, names: list[str], fl
 
 @pytest.mark.job("slow")
 @given(st.sampled_from(sorted(KINDS)), st.booleans(), st.data())
-def test_a_value_cut_short_is_an_error(name: str, flexible: bool, data: st.DataObject) -> None:
+def test_a_truncated_value_is_an_error(name: str, flexible: bool, data: st.DataObject) -> None:
     writer = WireWriter(flexible)
     KINDS[name].write(writer, data.draw(KINDS[name].values))
     written = writer.getvalue()

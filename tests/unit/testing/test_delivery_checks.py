@@ -42,7 +42,7 @@ def test_sources_without_an_identity_do_not_hide_a_loss() -> None:
         check_counts(rows("orders", None, None), rows("invoices", None), may_repeat=True)
 
 
-def test_doubles_are_located_and_long_lists_are_cut() -> None:
+def test_doubles_are_located_and_long_lists_are_truncated() -> None:
     results = Side("out.v2", [Item(0, 1, 4), Item(0, 1, 5), Item(0, 2, 0)])
     with pytest.raises(DeliveryError) as raised:
         check_counts(rows("entries", *range(100)), results, may_repeat=False)

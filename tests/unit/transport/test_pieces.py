@@ -160,7 +160,7 @@ def test_frames_that_make_up_no_message_are_refused(frames: list[bytes], error: 
     run_virtual(main)
 
 
-def test_a_message_that_was_cut_off_is_dropped() -> None:
+def test_a_message_that_was_truncated_is_dropped() -> None:
     async def main(_: VirtualLoop) -> None:
         end, _other = connected(1e9)
         for frame in (header(100_000), b"\x01" + bytes(50_000), grpc.aio.EOF):

@@ -20,7 +20,7 @@ from campaigns.history.copying import Ending, Source, Transaction
 from campaigns.history.history import Outcome
 
 TRANSACTION_TIMEOUT_MS: Final = 10_000
-_CUT_SHORT: Final = frozenset({Ending.FAILED, Ending.FENCED})
+_INTERRUPTED: Final = frozenset({Ending.FAILED, Ending.FENCED})
 
 
 class CopyJournal:
@@ -100,7 +100,7 @@ def _ended(asked: Transaction, time_ns: int, text: str) -> Transaction:
     outcome = asked.outcome  # without a request to commit, nothing can have been committed
     if outcome == "unknown":
         outcome = _OUTCOMES.get(ending, "unknown")
-    if ending in _CUT_SHORT and time_ns - asked.opened_ns >= TRANSACTION_TIMEOUT_MS * 1_000_000:
+    if ending in _INTERRUPTED and time_ns - asked.opened_ns >= TRANSACTION_TIMEOUT_MS * 1_000_000:
         ending = Ending.TIMED_OUT
     asked_ns = min(asked.asked_ns, time_ns)
     return replace(asked, asked_ns=asked_ns, ended_ns=time_ns, outcome=outcome, ending=ending, error=error or None)

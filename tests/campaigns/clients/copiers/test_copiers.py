@@ -81,7 +81,7 @@ def test_an_abort_of_which_nothing_is_known_is_no_commit(tmp_path: Path, journal
     assert [one.outcome for one in read(tmp_path / "j")] == ["failed"]
 
 
-def test_a_line_that_a_kill_cut_short_is_ignored(tmp_path: Path, journal: CopyJournal) -> None:
+def test_a_line_that_a_kill_truncated_is_ignored(tmp_path: Path, journal: CopyJournal) -> None:
     journal.asks(journal.opens(), {0: (1, 4)}, commits=True)
     text = (tmp_path / "j").read_text()
     opened = text.index("\n") + 1

@@ -164,7 +164,7 @@ class DurabilityOracle:
             high_watermark = checkpointer.high_watermarks.of(log)
             if noted.high_watermarks.get(name) != high_watermark and log not in checkpointer._uncommitted:
                 stale.append("high_watermarks")
-            if stale and log not in checkpointer._cuts:
+            if stale and log not in checkpointer._truncations:
                 self._oracles.findings.report(18, f"the checkpoint of {name} has missed a change of its {stale}")
         return write(checkpointer)
 
@@ -195,7 +195,7 @@ class DurabilityOracle:
         history.truncate(end_offset)
         history.begins_at = min(history.begins_at, end_offset)
         history.end_offset, history.intact = end_offset, (node.broker_id, key) not in self._short
-        history.cut_off.clear()
+        history.truncated.clear()
         if is_another or end_offset < end_before:
             self.shortened(node.broker_id, key)
         return True
@@ -324,7 +324,7 @@ class DurabilityOracle:
         node, network = self._world.brokers[broker_id], self._world.network
         if not (node.serving and image.is_active(broker_id) and node.epoch == image.brokers[broker_id].broker_epoch):
             return False
-        bad_links = (*network._cut, *network.impairments)
+        bad_links = (*network._broken, *network.impairments)
         is_disturbed = bool(network.slow_hosts) or any(node.host in link for link in bad_links)
         is_failed = any(each.failure is not None or each.log.failure is not None for each in replicas(node))
         return node.process is not None and not node.process.paused and not is_disturbed and not is_failed

@@ -63,7 +63,7 @@ class ReportOracle:
         if kind == ProblemKind.SET_ASIDE and (metadata.removed or metadata.unassigned):
             return True  # a broker may have been down when its replica was removed (rule 24)
         if kind in (ProblemKind.CONFLICT, ProblemKind.SET_ASIDE):
-            if name in self._oracles.unconfirmed_after_power_cut:
+            if name in self._oracles.unconfirmed_after_power_failure:
                 return True  # nobody can know that the last records of a late replica were never committed
             return bool(world.ledger.unclean) or any(self._may_be_damaged(each, name) for each in world.nodes)
         if kind == ProblemKind.CLOCK_OFF:

@@ -89,7 +89,7 @@ class CoordinatorProgress:
         for node in self._world.brokers.values():
             since = health.since_s if node.running else health.unchanged_since_s
             for client in health.clients:
-                if health.is_silent(client, node.host) or self._world.network.is_cut(node.host, client):
+                if health.is_silent(client, node.host) or self._world.network.is_broken(node.host, client):
                     return NEVER
                 since_s = max(since_s, since(client, node.host))
         return since_s

@@ -39,7 +39,7 @@ class Health:
         self._world = world
         self._damaged = damaged
         self._states: dict[str, _State] = {}
-        self._cuts: set[tuple[str, str]] = set()
+        self._broken: set[tuple[str, str]] = set()
         self._impaired_links: set[tuple[str, str]] = set()
         self._slow_ms: dict[str, float] = {}
         self._changed_s: dict[str | tuple[str, str], float] = {}  # of hosts, and of links in both directions
@@ -58,10 +58,10 @@ class Health:
             for host in self._slow_ms:  # until its last slow message has arrived
                 self._change(host, now_s + sum(self._slow_ms.values()) / 1000)
             self._slow_ms = dict(network.slow_hosts)
-        if network._cut != self._cuts:
-            for source, target in network._cut ^ self._cuts:
+        if network._broken != self._broken:
+            for source, target in network._broken ^ self._broken:
                 self._change_link(source, target, now_s)
-            self._cuts = set(network._cut)
+            self._broken = set(network._broken)
         if network.impairments.keys() != self._impaired_links:
             for source, target in network.impairments.keys() ^ self._impaired_links:
                 self._change_link(source, target, now_s)
@@ -80,7 +80,7 @@ class Health:
             state = self._states.get(host)
             if state is None or not state.runs or state.is_slow or state.is_impaired:
                 return NEVER
-        if self._cuts and any((one, other) in self._cuts for one in hosts for other in hosts):
+        if self._broken and any((one, other) in self._broken for one in hosts for other in hosts):
             return NEVER
         return self.unchanged_since_s(*hosts)
 
@@ -101,7 +101,7 @@ class Health:
     def is_silent(self, source: str, target: str) -> bool:
         """True if nothing from `source` reaches `target`."""
         state = self._states.get(source)
-        return state is None or not state.runs or (source, target) in self._cuts
+        return state is None or not state.runs or (source, target) in self._broken
 
     def is_narrow(self, source: str, target: str) -> bool:
         """True if messages from `source` to `target` take time in proportion to their size."""

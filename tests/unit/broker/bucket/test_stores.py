@@ -86,7 +86,7 @@ async def test_no_key_leads_out_of_the_folder(tmp_path: Path) -> None:
 
 
 @in_a_loop
-async def test_a_put_survives_a_power_cut_and_a_failed_one_leaves_nothing() -> None:
+async def test_a_put_survives_a_power_failure_and_a_failed_one_leaves_nothing() -> None:
     class ShortReads(FakeFileSystem):
         def pread(self, descriptor: int, size: int, position: int, /) -> bytes:
             return super().pread(descriptor, min(size, 2), position)
@@ -99,7 +99,7 @@ async def test_a_put_survives_a_power_cut_and_a_failed_one_leaves_nothing() -> N
         await store.put("a/failed", b"12345")
     assert not disk.contents()
     await store.put("a/b/c", b"12345")
-    disk.power_cut(Random(1))
+    disk.power_failure(Random(1))
     assert await store.get("a/b/c") == b"12345"
 
 

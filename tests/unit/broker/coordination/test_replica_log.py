@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from harness.kafka_listener import OneBroker
-from harness.three_replicas import cut_off, manager, simulated, topic
+from harness.three_replicas import isolate, manager, simulated, topic
 from klamm.base.clock import Clock
 from klamm.broker.coordination.effects import StateRecord
 from klamm.broker.coordination.replica_log import ReplicaStateLog, ReplicaStateLogs
@@ -104,7 +104,7 @@ def test_an_append_succeeds_only_when_the_replicas_in_sync_have_it() -> None:
         state = cluster.partition("t", 0)
         logs = ReplicaStateLogs(manager(cluster, 1), cluster.brokers[BrokerId(1)].clock)
         log = logs.open(TopicPartition("t", 0), state.topic_id, state.leader_epoch)
-        cut_off(cluster, 1, 3)
+        isolate(cluster, 1, 3)
         appended = log.append([StateRecord(b"key", b"value")], 5_000)
         assert not isinstance(appended, ErrorCode)
         await asyncio.sleep(0.1)

@@ -6,7 +6,7 @@ import pytest
 from harness.link_tables import CONTROLLER, ScriptedTable
 from harness.metadata_cluster import cluster_of
 from klamm.broker.detection.peer_links import PeerLinks, Reach
-from klamm.node.links.link import MISSES_BEFORE_CUT, PATIENCE_MS, Size
+from klamm.node.links.link import MISSES_BEFORE_BREAK, PATIENCE_MS, Size
 from klamm.node.links.link_table import SLOW_INTERVAL_MS
 from klamm.proto.controller_pb2 import BrokerHeartbeat
 from klamm.proto.identifiers import BrokerId
@@ -28,7 +28,7 @@ class Broker(ScriptedTable):
         self.changes: list[Reach] = []
         self.peers = PeerLinks(self.table, lambda: self.now_ms, lambda: self.cluster.image, self.changes.append)
 
-    def lose(self, broker_id: int, times: int = MISSES_BEFORE_CUT) -> None:
+    def lose(self, broker_id: int, times: int = MISSES_BEFORE_BREAK) -> None:
         for _ in range(times):
             self.miss(broker_id)
             self.peers.link_changed(self.link(broker_id))
@@ -44,13 +44,13 @@ class Broker(ScriptedTable):
         return list(heartbeat.unreachable_brokers), list(heartbeat.reachable_brokers)
 
 
-def test_heartbeats_name_a_cut_broker_until_it_answers() -> None:
+def test_heartbeats_name_an_unreachable_broker_until_it_answers() -> None:
     broker = Broker()
-    broker.lose(2, MISSES_BEFORE_CUT - 1)
+    broker.lose(2, MISSES_BEFORE_BREAK - 1)
     assert broker.heartbeat() == ([], [])
     broker.lose(2, 1)
     assert broker.heartbeat() == ([2], [])
-    assert list(broker.peers.cut_brokers()) == [2]
+    assert list(broker.peers.broken_links()) == [2]
     broker.reach(3, Size.LARGE)
     assert broker.heartbeat() == ([2], [3])
     broker.reach(2, Size.SMALL)
@@ -68,29 +68,29 @@ def report_about_broker_1(misses: int) -> LinkReport:
     return report
 
 
-def test_replication_counts_a_link_as_cut_while_only_the_other_end_says_so() -> None:
+def test_replication_counts_a_link_as_broken_while_only_the_other_end_says_so() -> None:
     broker = Broker()
-    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_CUT - 1), broker.now_ms)
-    assert broker.peers.cut_brokers() == {}
-    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_CUT), broker.now_ms)
-    assert broker.peers.cut_brokers() == {3: broker.now_ms - MISSES_BEFORE_CUT * PATIENCE_MS}
+    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_BREAK - 1), broker.now_ms)
+    assert broker.peers.broken_links() == {}
+    broker.table.take_report(report_about_broker_1(MISSES_BEFORE_BREAK), broker.now_ms)
+    assert broker.peers.broken_links() == {3: broker.now_ms - MISSES_BEFORE_BREAK * PATIENCE_MS}
     assert broker.heartbeat() == ([], [])
     broker.hear_of(3)
-    assert broker.peers.cut_brokers() == {}
+    assert broker.peers.broken_links() == {}
 
 
-def test_an_old_report_or_one_about_another_node_cuts_no_link() -> None:
+def test_an_old_report_or_one_about_another_node_breaks_no_link() -> None:
     broker = Broker()
-    report = report_about_broker_1(MISSES_BEFORE_CUT)
+    report = report_about_broker_1(MISSES_BEFORE_BREAK)
     broker.table.take_report(report, broker.now_ms)
     broker.wait(SLOW_INTERVAL_MS + 1)
-    assert broker.peers.cut_brokers() == {}
+    assert broker.peers.broken_links() == {}
     report.failures[0].target.is_controller = True
     broker.table.take_report(report, broker.now_ms)
-    assert broker.peers.cut_brokers() == {}
+    assert broker.peers.broken_links() == {}
 
 
-def test_a_successor_must_pass_a_large_probe_after_the_cut() -> None:
+def test_a_successor_must_pass_a_large_probe_after_the_break() -> None:
     broker = Broker()
     broker.reach(3, Size.LARGE)
     broker.lose(2)
@@ -101,7 +101,7 @@ def test_a_successor_must_pass_a_large_probe_after_the_cut() -> None:
     assert broker.heartbeat() == ([2], [])
 
 
-def test_a_silence_asks_the_controllers_and_a_cut_checks_the_possible_successors() -> None:
+def test_a_silence_asks_the_controllers_and_a_break_checks_the_possible_successors() -> None:
     broker = Broker()
     broker.lose(2, 1)
     assert broker.table.wait_ms(broker.table.links[CONTROLLER], broker.now_ms) == 0
@@ -115,15 +115,15 @@ def test_a_fenced_broker_is_left_to_the_controllers() -> None:
     broker.lose(2)
     broker.cluster.fence(2)
     broker.cluster.fence(4)
-    assert (broker.heartbeat(), broker.peers.cut_brokers()) == (([], []), {})
+    assert (broker.heartbeat(), broker.peers.broken_links()) == (([], []), {})
     broker.peers.suspect(BrokerId(4))
     assert broker.table.wait_ms(broker.link(4), broker.now_ms) == math.inf
 
 
-def test_a_leader_whose_records_arrive_is_not_cut() -> None:
+def test_a_leader_whose_records_arrive_is_not_unreachable() -> None:
     broker = Broker()
     for _ in range(10):
-        broker.lose(2, MISSES_BEFORE_CUT - 1)
+        broker.lose(2, MISSES_BEFORE_BREAK - 1)
         broker.peers.records_arrived(BrokerId(2))
     assert not broker.changes
 
@@ -139,7 +139,7 @@ def test_streams_are_replaced_only_if_the_new_connection_is_fast(took_ms: int, i
     assert replaced == ([2] if is_replaced else [])
 
 
-def test_a_report_names_a_cut_only_until_records_arrive() -> None:
+def test_a_report_names_a_break_only_until_records_arrive() -> None:
     broker = Broker()
     broker.lose(2)
     assert [failure.is_cut for failure in broker.table.own_report(broker.now_ms).failures] == [True]

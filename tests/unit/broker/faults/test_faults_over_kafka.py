@@ -70,7 +70,7 @@ async def end_offset(listener: FaultyListener, partition: int = 0) -> int:
     return int(response.topics[0].partitions[0].offset)
 
 
-async def is_cut(client: KafkaClient) -> bool:
+async def is_dropped(client: KafkaClient) -> bool:
     """True if the connection ends before the next response."""
     try:
         await client.receive()
@@ -96,7 +96,7 @@ def test_a_lost_request_takes_those_behind_it_along_but_no_earlier_response(run:
         for _ in range(3):
             produce(client)
         assert await produced(client) == [0]
-        assert await is_cut(client)
+        assert await is_dropped(client)
         await soon(lambda: not listener.agent.exchanges)
         assert await end_offset(listener) == 1
         assert [each.outcome for each in await listener.requests()] == ["answered", "request_lost", "request_lost"]
@@ -110,7 +110,7 @@ def test_a_lost_response_takes_the_responses_behind_it_along(run: Callable[[Test
         for _ in range(3):
             produce(client)
         assert await produced(client) == [0]
-        assert await is_cut(client)
+        assert await is_dropped(client)
         await soon(lambda: not listener.agent.exchanges)  # the third may still wait for the control server
         seen = await listener.requests()
         assert [each.outcome for each in seen] == ["answered", "response_lost", "response_lost"]
@@ -126,13 +126,13 @@ def test_nth_counts_requests_that_another_fault_has_ended(run: Callable[[Test], 
         await listener.add("Produce", error("REQUEST_TIMED_OUT", after_work=True), nth=2)
         await listener.add("Produce", Action(kind="lose_response"), nth=4)
         produce(client)
-        assert await is_cut(client)
+        assert await is_dropped(client)
         async with listener.client() as second:
             for expected in ("MESSAGE_TOO_LARGE", "REQUEST_TIMED_OUT"):
                 produce(second)
                 assert await produced(second) == [expected]
             produce(second)
-            assert await is_cut(second)
+            assert await is_dropped(second)
 
     run(test)
 
@@ -183,7 +183,7 @@ def test_an_error_closes_the_connection_of_a_producer_that_wants_no_response(run
     async def test(listener: FaultyListener, client: KafkaClient) -> None:
         await listener.add("Produce", error("NOT_LEADER_OR_FOLLOWER"))
         produce(client, acks=0)
-        assert await is_cut(client)
+        assert await is_dropped(client)
         [seen] = await listener.requests()
         assert (seen.error, seen.outcome, await end_offset(listener)) == ("NOT_LEADER_OR_FOLLOWER", "unanswered", 0)
 
@@ -227,7 +227,7 @@ def test_a_held_request_can_be_dropped(run: Callable[[Test], None], after_work: 
         produce(client)
         await held.wait()
         await held.drop()
-        assert await is_cut(client)
+        assert await is_dropped(client)
         assert ((await listener.requests())[0].outcome, await end_offset(listener)) == (outcome, after_work)
 
     run(test)
@@ -241,7 +241,7 @@ def test_a_request_that_waits_is_done_after_its_client_has_gone_on(run: Callable
         ) as fault:
             produce(client)
             await fault.wait()
-            assert kind != "late" or await is_cut(client)
+            assert kind != "late" or await is_dropped(client)
             await client.close()
             async with listener.client() as second:
                 produce(second)
@@ -300,7 +300,7 @@ def test_no_response_comes_until_the_fault_is_removed(run: Callable[[Test], None
             produce(client)
             await fault.wait()
             assert ((await listener.requests())[0].outcome, await end_offset(listener)) == ("pending", 1)
-        assert await is_cut(client)
+        assert await is_dropped(client)
 
     run(test)
 
@@ -429,7 +429,7 @@ def test_logins_are_seen_without_their_passwords_and_can_be_hit() -> None:
             async with listener.client() as first, listener.client() as second:
                 assert (await log_in(first), await log_in(second)) == (ErrorCode.SASL_AUTHENTICATION_FAILED, 0)
                 second.send("metadata", 1, topics=())
-                assert await is_cut(second)
+                assert await is_dropped(second)
             seen = await listener.requests()
             assert (len(seen), seen[-1].user, seen[-1].library) == (7, "ann", "raw 1.0")
             assert "secret" not in repr(seen)

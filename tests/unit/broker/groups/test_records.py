@@ -157,12 +157,12 @@ def test_keys_of_other_kinds_are_left_to_others() -> None:
 
 
 @given(GROUPS, st.data())
-def test_cut_and_garbled_values_raise_the_one_error(group: GroupMetadata, data: st.DataObject) -> None:
+def test_truncated_and_garbled_values_raise_the_one_error(group: GroupMetadata, data: st.DataObject) -> None:
     value = group_metadata_record("g", group, 0).value
     assert value is not None
-    cut = value[: data.draw(st.integers(0, len(value) - 1))]
+    truncated = value[: data.draw(st.integers(0, len(value) - 1))]
     with pytest.raises(WireError):
-        parse_group_metadata(cut)
+        parse_group_metadata(truncated)
 
 
 @given(st.binary(max_size=80))

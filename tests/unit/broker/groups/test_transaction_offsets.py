@@ -261,11 +261,11 @@ def test_a_marker_is_sent_to_the_next_leader_if_this_one_cannot_apply_it() -> No
         await put_in_transaction(under_test, 5)
         assert await coordinator.end_transaction(1, end_marker(), 2) is sent_again  # there is no such partition
         log.auto = False
-        cut_short = asyncio.create_task(coordinator.end_transaction(0, end_marker(), 2))
+        interrupted = asyncio.create_task(coordinator.end_transaction(0, end_marker(), 2))
         await asyncio.sleep(0.1)
         log.elect(1)
         await under_test.metadata()
-        assert await cut_short is sent_again
+        assert await interrupted is sent_again
         assert await coordinator.end_transaction(0, end_marker(), 2) is sent_again  # it is being loaded
         log.auto = True
         log.replicate()

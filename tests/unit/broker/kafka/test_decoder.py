@@ -41,7 +41,7 @@ def test_every_request_survives_the_wire(name: str) -> None:
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("name", API_NAMES)
-def test_a_request_cut_short_is_an_error(name: str) -> None:
+def test_a_truncated_request_is_an_error(name: str) -> None:
     for version in versions_of(name):
         kind, random = messages.request_class(name, version), Random(version)
         data = encode(message_of(kind, random))

@@ -31,11 +31,11 @@ def framed(*bodies: bytes) -> bytes:
 
 @pytest.mark.job("slow")
 @given(st.lists(st.binary(max_size=20_000), max_size=8), st.lists(st.integers(1, 9000), min_size=1))
-def test_the_stream_may_be_cut_anywhere(bodies: list[bytes], cuts: list[int]) -> None:
+def test_the_stream_may_be_split_anywhere(bodies: list[bytes], sizes: list[int]) -> None:
     data, frames, found = framed(*bodies), reader(), []
     turn = 0
     while data:
-        size = cuts[turn % len(cuts)]
+        size = sizes[turn % len(sizes)]
         found += feed(frames, data[:size])
         data, turn = data[size:], turn + 1
     assert found == bodies

@@ -48,7 +48,7 @@ def test_a_full_disk_leaves_no_torn_batch(disk: FakeFileSystem, log: PartitionLo
 
 
 @pytest.mark.rules("27")
-def test_what_cannot_be_cut_off_marks_the_log_as_failed(disk: FakeFileSystem, log: PartitionLog) -> None:
+def test_what_cannot_be_truncated_marks_the_log_as_failed(disk: FakeFileSystem, log: PartitionLog) -> None:
     disk.capacity = disk.used + 40
     disk.fail_next("truncate", errno.EIO, path_end=".log")
     with pytest.raises(KafkaStorageError):
@@ -296,7 +296,7 @@ def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSy
 
 
 @pytest.mark.parametrize("closed", [False, True], ids=["running", "closed"])
-def test_a_segment_that_was_cut_is_synced_though_the_log_goes_on_in_the_next(
+def test_a_segment_that_was_truncated_is_synced_though_the_log_goes_on_in_the_next(
     disk: FakeFileSystem, closed: bool
 ) -> None:
     """Otherwise a power cut could restore its old end, before the batches that replaced it."""
@@ -305,25 +305,25 @@ def test_a_segment_that_was_cut_is_synced_though_the_log_goes_on_in_the_next(
         append(log, b"x" * 20)
     asyncio.run(log.flush())
     log.truncate_to(Offset(log.segments.active.base_offset - 1))
-    cut = log.segments.active
+    truncated = log.segments.active
     append(log, b"x" * 300, epoch=1)
-    assert log.segments.active is not cut
+    assert log.segments.active is not truncated
     if closed:
         log.close()
     else:
         asyncio.run(log.flush())
-    assert disk.files[cut.path].durable == bytes(disk.files[cut.path].data)
+    assert disk.files[truncated.path].durable == bytes(disk.files[truncated.path].data)
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_log_that_starts_over_does_not_begin_later_after_a_power_cut(disk: FakeFileSystem, seed: int) -> None:
+def test_a_log_that_starts_over_does_not_begin_later_after_a_power_failure(disk: FakeFileSystem, seed: int) -> None:
     """Otherwise the follower would not copy the records below that offset."""
     log = new_log(disk)
     disk.sync_folder("/")
     append(log, b"old")
     log.truncate_fully_and_start_at(Offset(100))
     log.truncate_fully_and_start_at(Offset(50))
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     assert reopened(disk).log_end_offset <= 50
 
 

@@ -43,7 +43,7 @@ class LogMachine(RuleBasedStateMachine):
         self.synced = 0
         # What a power cut may bring back: logs as they were before truncations that were not synced, and segments that
         # retention has deleted.
-        self.cut_off: list[list[Batch]] = []
+        self.truncated: list[list[Batch]] = []
         self.deleted: list[Batch] = []
         self.epoch = 0
         self.clock = 1_000
@@ -57,7 +57,7 @@ class LogMachine(RuleBasedStateMachine):
         self.checkpoint = (log.recovery_point, log.log_start_offset)
 
     def _settled(self) -> None:
-        self.cut_off, self.deleted = [], []
+        self.truncated, self.deleted = [], []
 
     def _note(self, base: int, count: int, data: bytes) -> None:
         self.batches.append((base, base + count, self.epoch, data))
@@ -103,7 +103,7 @@ class LogMachine(RuleBasedStateMachine):
     def truncate(self, fraction: float) -> None:
         first = self.batches[0][0] if self.batches else self.end
         target = int(first + (self.end - first) * fraction)
-        self.cut_off.append([*self.deleted, *self.batches])
+        self.truncated.append([*self.deleted, *self.batches])
         self.log.truncate_to(Offset(target))
         self.epoch += 1  # only another leader may write other records at these offsets
         self.batches = [batch for batch in self.batches if batch[1] <= target]
@@ -162,19 +162,19 @@ class LogMachine(RuleBasedStateMachine):
         self._open()
         assert self.checkpoint[1] <= self.log.log_start_offset <= self.start
         self.start = self.log.log_start_offset
-        self.cut_off = []
+        self.truncated = []
 
     @rule(seed=st.integers(0, 2**32), sector_bytes=st.sampled_from([0, 98, 108]), in_order=st.booleans())
-    def reopen_after_a_power_cut(self, seed: int, sector_bytes: int, in_order: bool) -> None:
+    def reopen_after_a_power_failure(self, seed: int, sector_bytes: int, in_order: bool) -> None:
         """What is left is the beginning of the log, or of an earlier one if a truncation was not synced."""
         self.disk.sector_bytes, self.disk.in_order = sector_bytes, in_order
-        self.disk.power_cut(Random(seed))
+        self.disk.power_failure(Random(seed))
         self._open()
         log = self.log
         assert log.log_start_offset <= self.start or log.log_start_offset == log.log_end_offset
         self.start, self.end = log.log_start_offset, log.log_end_offset
         assert self.synced <= self.end
-        for candidate in ([*self.deleted, *self.batches], *reversed(self.cut_off)):
+        for candidate in ([*self.deleted, *self.batches], *reversed(self.truncated)):
             first = log.segments.base_offset
             self.batches = [batch for batch in candidate if batch[0] >= first and batch[1] <= self.end]
             if self._is_the_log():

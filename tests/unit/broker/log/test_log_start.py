@@ -50,7 +50,7 @@ def test_wherever_the_power_fails_no_deleted_segment_passes_for_a_missing_one(
         try:
             delete(log)
         except Killed:
-            disk.power_cut(Random(changes))
+            disk.power_failure(Random(changes))
         else:
             break
         names = disk.list_folder(DIRECTORY)

@@ -114,7 +114,7 @@ def test_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) -> None:
         disk.sync_folder("/data")
         disk.sync_folder("/")
         take(log, 5, 2)
-        disk.power_cut(Random(seed))
+        disk.power_failure(Random(seed))
         assert read_state(disk, DIRECTORY).stored.cleaned_by == 7
         assert reopened(disk, recovery_point=1).log_end_offset in (1, 7)
 
@@ -359,9 +359,9 @@ def test_a_log_that_was_emptied_lacks_nothing_in_the_next_process_either() -> No
 
 @pytest.mark.job("long", keep=10)
 @pytest.mark.parametrize("seed", range(20))
-def test_what_a_power_cut_brings_back_of_an_emptied_log_is_known_to_lack_records(seed: int) -> None:
+def test_what_a_power_failure_brings_back_of_an_emptied_log_is_known_to_lack_records(seed: int) -> None:
     first = emptied_after_cleaning()
-    first.disk.power_cut(Random(seed))
+    first.disk.power_failure(Random(seed))
     second = CleanedDisk(first.disk)
     lacks_records = len(records(second.log)) < second.log.log_end_offset
     assert not (lacks_records and is_complete_below(second.log, Offset(1)))

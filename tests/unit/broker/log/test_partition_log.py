@@ -188,7 +188,7 @@ def test_the_epoch_is_on_disk_before_the_first_append(disk: FakeFileSystem, log:
 
 
 @pytest.mark.rules("14")
-def test_the_epoch_cache_is_cut_even_where_the_log_is_not(log: PartitionLog) -> None:
+def test_the_epoch_cache_is_truncated_even_where_the_log_is_not(log: PartitionLog) -> None:
     append(log, b"a", epoch=1)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
     log.truncate_to(Offset(1))  # KAFKA-10706
@@ -476,7 +476,7 @@ def loaded(log: PartitionLog) -> int:
 @pytest.mark.job("long", keep=10)
 @pytest.mark.rules("14")
 @pytest.mark.parametrize("seed", range(40))
-def test_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(seed: int) -> None:
+def test_the_epochs_are_right_after_a_power_failure_whatever_the_disk_has_of_them(seed: int) -> None:
     disk, random = FakeFileSystem(), Random(seed)
     log = new_log(disk)
     for number in range(40):
@@ -486,6 +486,6 @@ def test_the_epochs_are_right_after_a_power_cut_whatever_the_disk_has_of_them(se
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
     before, entries = content(log), log.epoch_cache.entries
-    disk.power_cut(random)
+    disk.power_failure(random)
     again = reopened(disk, recovery_point=40, log_start_offset=start)
     assert (content(again), again.epoch_cache.entries) == (before, entries)

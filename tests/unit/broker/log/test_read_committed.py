@@ -41,7 +41,7 @@ class History:
         self.log = new_log(self.disk, CONFIG)
         self.disk.sync_folder("/")
         self.batches: list[Batch] = []  # also what retention has deleted
-        self.cut = False  # truncated without a flush: a power cut may restore the old end
+        self.truncated = False  # truncated without a flush: a power cut may restore the old end
         self.count = 0
         self.write_outside_of_transactions()
         self.flush()  # from now on, a power cut leaves the folder
@@ -85,7 +85,7 @@ class History:
     def truncate(self) -> None:
         target = max(self.log.log_end_offset - self.random.randrange(40), self.log.log_start_offset)
         self.log.truncate_to(Offset(target))
-        self.cut = True
+        self.truncated = True
         self.batches = [batch for batch in self.batches if batch.next_offset <= target]
 
     def delete_records(self) -> None:
@@ -97,20 +97,20 @@ class History:
 
     def flush(self) -> None:
         self.log.unsynced.flush_now(self.log.log_end_offset)
-        self.cut = False
+        self.truncated = False
 
     def restart(self) -> None:
         how = self.random.choice(["clean", "killed", "power cut"])
-        if how == "power cut" and self.cut:
+        if how == "power cut" and self.truncated:
             self.flush()
         if how == "clean":
             self.log.close()
-        self.cut = False  # also after a kill: the next start syncs what was truncated
+        self.truncated = False  # also after a kill: the next start syncs what was truncated
         point, start = self.log.recovery_point, self.log.log_start_offset
         if how == "killed":
             self.disk.crash()
         elif how == "power cut":
-            self.disk.power_cut(self.random)
+            self.disk.power_failure(self.random)
         self.log = reopened(self.disk, CONFIG, clean=how == "clean", recovery_point=point, log_start_offset=start)
         self.batches = [batch for batch in self.batches if batch.next_offset <= self.log.log_end_offset]
 

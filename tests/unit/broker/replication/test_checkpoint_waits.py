@@ -1,7 +1,7 @@
 """A replica that needs a new checkpoint waits for it alone, and does not write it on the event loop."""
 
 import pytest
-from harness.three_replicas import ALL, cut_off, delete, led, manager, partition, produce, replica, simulated, topic
+from harness.three_replicas import ALL, delete, isolate, led, manager, partition, produce, replica, simulated, topic
 from klamm.broker.log.checkpoints.checkpointer import Checkpointer
 from klamm.proto.identifiers import BrokerId
 from simulator.worlds.replicas import ReplicaWorld
@@ -28,7 +28,7 @@ def test_a_former_leader_truncates_flushed_records(blocking_writes: list[Checkpo
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"committed")
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         await produce(cluster, 1, b"lost", b"too", acks=1)
         old = partition(cluster, 1).log
         await old.flush()

@@ -21,9 +21,9 @@ from klamm.proto.identifiers import BrokerEpoch, BrokerId, LeaderEpoch, Offset
 from klamm.proto.replication_pb2 import EpochEndOffset, ReplicaFetchResponse, ReplicaPartitionData
 
 
-@pytest.mark.mutant("log_cut_below_what_was_cleaned")
+@pytest.mark.mutant("log_truncated_below_what_was_cleaned")
 @pytest.mark.parametrize("restart", [False, True], ids=["as it is", "restarted"])
-def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart: bool) -> None:
+def test_what_was_replaced_by_records_that_are_truncated_is_fetched_again(restart: bool) -> None:
     disk, leader = CleanedDisk(), CleanedDisk()
     for log in (disk.log, leader.log):
         append_keyed(log, (b"careful", b"acked long ago"))
@@ -42,7 +42,7 @@ def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart:
     partition = follower_of(disk, 1, is_unclean=True)
     diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=shared))
     assert partition.apply_leader_response(diverging) == SetAsideFirst(Offset(0), disk.log.log_end_offset, True)
-    cut_after_checkpoint(partition, diverging)
+    truncate_after_checkpoint(partition, diverging)
     for _ in range(20):
         end = leader.log.log_end_offset
         if disk.log.log_end_offset == end:
@@ -53,7 +53,7 @@ def test_what_was_replaced_by_records_that_are_cut_off_is_fetched_again(restart:
     assert partition.high_watermark == leader.log.log_end_offset
 
 
-def test_what_was_never_cleaned_is_cut_as_ever() -> None:
+def test_what_was_never_cleaned_is_truncated_as_ever() -> None:
     disk = CleanedDisk(config=COMPACTED)
     for index in range(20):
         append_keyed(disk.log, (b"filler", b"%d" % index * 20))
@@ -62,16 +62,16 @@ def test_what_was_never_cleaned_is_cut_as_ever() -> None:
     append_keyed(disk.log, (b"late", b"1"))
     partition = follower_of(disk, 1, is_unclean=True)
     before = records(disk.log)
-    cut = Offset(disk.log.log_end_offset - 1)
-    assert cut >= cleaned_to
-    diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=cut))
-    assert partition.apply_leader_response(diverging) == SetAsideFirst(cut, disk.log.log_end_offset, True)
-    cut_after_checkpoint(partition, diverging)
-    assert records(disk.log) == [record for record in before if record.offset < cut]
+    new_end = Offset(disk.log.log_end_offset - 1)
+    assert new_end >= cleaned_to
+    diverging = response(partition, diverging_epoch=EpochEndOffset(epoch=0, end_offset=new_end))
+    assert partition.apply_leader_response(diverging) == SetAsideFirst(new_end, disk.log.log_end_offset, True)
+    truncate_after_checkpoint(partition, diverging)
+    assert records(disk.log) == [record for record in before if record.offset < new_end]
 
 
 @pytest.mark.rules("3")
-def test_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_rest() -> None:
+def test_a_member_of_the_isr_truncates_what_is_not_committed_and_keeps_the_rest() -> None:
     """The chunk that showed the gaps had an uncommitted end, which the newly elected leader does not have."""
     cleaned = CleanedDisk()
     leader, disk = (CleanedDisk(config=replace(COMPACTED, segment_bytes=1 << 20)) for _ in range(2))
@@ -91,8 +91,8 @@ def test_a_member_of_the_isr_cuts_what_is_not_committed_and_keeps_the_rest() -> 
     assert (disk.log.log_end_offset, partition.high_watermark) == (63, 60)
     assert not partition.follow(image(leader=2, isr=(2, 3, 1), epoch=0))
     assert partition.follow(image(leader=3, isr=(3, 1), epoch=1))
-    cut = EpochEndOffset(epoch=0, end_offset=61)
-    cut_after_checkpoint(partition, response(partition, diverging_epoch=cut, high_watermark=committed))
+    new_end = EpochEndOffset(epoch=0, end_offset=61)
+    truncate_after_checkpoint(partition, response(partition, diverging_epoch=new_end, high_watermark=committed))
     assert (disk.log.log_end_offset, partition.high_watermark) == (61, 60)
     assert records(disk.log) == [record for record in copied if record.offset < 61]
 
@@ -342,7 +342,7 @@ def copy(
         answering.receive(asking.request(BrokerEpoch(1), ask, received.credit_bytes))
 
 
-def cut_after_checkpoint(partition: Partition, diverging: ReplicaPartitionData) -> None:
+def truncate_after_checkpoint(partition: Partition, diverging: ReplicaPartitionData) -> None:
     """Gives a follower the same answer twice, because it first waits for a checkpoint."""
     assert partition.apply_leader_response(diverging) == Discard()
     partition.apply_leader_response(diverging)

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from harness.compaction_story import Story, told
 from harness.keyed_logs import CleanedDisk, append_keyed
-from harness.three_replicas import cut_off, led, partition, replica
+from harness.three_replicas import isolate, led, partition, replica
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.state_file import STATE_FILE
 from klamm.broker.log.log_table import UNREPLICATED
@@ -131,7 +131,7 @@ def test_a_new_replica_goes_on_copying_from_the_next_leader(
         cluster.delays_ms = (10.0,)
         cluster.reassign("t", 0, [1, 2, 3])
         await cluster.until(lambda: replica(cluster, 3) and partition(cluster, 3).log.log_end_offset > 3)
-        cut_off(cluster, 3, 1)
+        isolate(cluster, 3, 1)
         assert partition(cluster, 3).log.log_end_offset < story.ending_offset
         await story.broker(1).stop()
         await cluster.until(lambda: led(cluster, 2))

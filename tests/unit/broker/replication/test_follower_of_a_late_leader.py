@@ -54,7 +54,7 @@ def test_what_was_never_committed_is_not_shown_by_the_next_process_either() -> N
 
 
 @pytest.mark.rules("2")
-def test_what_was_never_committed_is_hidden_before_it_is_cut_off() -> None:
+def test_what_was_never_committed_is_hidden_before_it_is_truncated() -> None:
     disk, partition = follower()
     disk.disk.fail_next("truncate", path_end=".log")
     assert receive_end_of_epoch_0(partition) == Discard()
@@ -65,7 +65,7 @@ def test_what_was_never_committed_is_hidden_before_it_is_cut_off() -> None:
 
 
 @pytest.mark.rules("14")
-def test_a_follower_with_nothing_to_cut_forgets_its_epoch_at_the_first_answer() -> None:
+def test_a_follower_with_nothing_to_truncate_forgets_its_epoch_at_the_first_answer() -> None:
     """Once it has the leader's log start, its position looks valid, so that answer never comes again."""
     _, partition = follower(own_end=LEADERS_START)
     receive_end_of_epoch_0(partition)

@@ -276,7 +276,7 @@ def test_a_replica_without_room_for_the_copy_keeps_its_log_and_says_so() -> None
 @pytest.mark.rules("36")
 def test_a_replica_that_is_moved_away_with_the_last_copy_sets_its_log_aside() -> None:
     async def test(cluster: ReplicaWorld) -> None:
-        await unclean_election(cluster, lambda: cluster.cut(1, 3, break_streams=True))
+        await unclean_election(cluster, lambda: cluster.break_link(1, 3, break_streams=True))
         await cluster.until(lambda: replica(cluster, 1))
         cluster.reassign("t", 0, [3])
         await cluster.until(lambda: replica(cluster, 1) is None and problems(cluster, 1))
@@ -293,7 +293,7 @@ def test_followers_of_a_leader_with_a_short_log_keep_theirs_and_one_of_them_lead
         await created(cluster)
         await write(cluster, 1, 5)
         short = partition(cluster, 2)  # nothing tells it that it has lost records
-        cluster.cut(1, 2, break_streams=True)
+        cluster.break_link(1, 2, break_streams=True)
         short.state.truncate_to(Offset(1))
         await stop(cluster, 1)
         await cluster.until(lambda: led(cluster, 3))
@@ -311,7 +311,7 @@ def test_a_replica_that_missed_the_comparison_asks_before_it_truncates_and_keeps
         await created(cluster, min_insync_replicas="3")
         await write(cluster, 1, 2)
         for other in (2, 3):
-            cluster.cut(1, other, break_streams=True)
+            cluster.break_link(1, other, break_streams=True)
         await produce(cluster, 1, acks=1)
         await asyncio.gather(*(broker(cluster, number).kill() for number in (1, 2, 3)))
         cluster.reconnect_all()
@@ -337,7 +337,7 @@ def test_an_ordinary_failover_tells_nobody_and_sets_nothing_aside() -> None:
         await created(cluster)
         await write(cluster, 1, 2)
         for other in (0, 2, 3):
-            cluster.cut(1, other, break_streams=True)
+            cluster.break_link(1, other, break_streams=True)
         await produce(cluster, 1, acks=1)
         await cluster.until(lambda: led(cluster, 2))
         epoch = cluster.partition("t", 0).leader_epoch

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from harness.three_replicas import cut_off, fetch, led, manager, partition, produce, simulated, topic
+from harness.three_replicas import fetch, isolate, led, manager, partition, produce, simulated, topic
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition_request import EpochEndOffsetOutcome
 from klamm.proto.errors import ErrorCode
@@ -22,8 +22,8 @@ async def deposed(cluster: ReplicaWorld) -> None:
     broker leads now, and has committed past broker 1's log end."""
     await topic(cluster)
     await produce(cluster, 1, b"a")
-    cut_off(cluster, 1, 2, 3)
-    cut_off(cluster, 1, 0)
+    isolate(cluster, 1, 2, 3)
+    isolate(cluster, 1, 0)
     await cluster.until(lambda: led(cluster, 2) or led(cluster, 3))
     assert led(cluster, 1), "it does not know"
 
@@ -106,7 +106,7 @@ def test_a_follower_that_hangs_is_waited_for_until_it_is_out_of_the_isr() -> Non
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        cut_off(cluster, 3, 1, 2)
+        isolate(cluster, 3, 1, 2)
         # Nothing is appended at that time, and the controllers believe that the broker is well.
         assert await leader_of(cluster, 1).still_leads(lambda: False)
         assert 3 not in leader_of(cluster, 1).state.isr.committed
@@ -149,7 +149,7 @@ def test_a_leader_that_is_alone_in_sync_and_out_of_touch_sends_nobody_back() -> 
 def test_a_leader_that_cannot_serve_its_followers_does_not_hold_their_silence_against_them() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         leader = leader_of(cluster, 1)
         leader.confirm(lambda _: None)
         assert all(follower.asked for follower in leader.state.followers.values())
@@ -191,12 +191,12 @@ def test_a_lower_minimum_moves_nothing_of_a_leader_that_the_same_metadata_depose
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         assert (await produce(cluster, 1, b"b")).error is not ErrorCode.NONE
         await cluster.until(lambda: leader_of(cluster, 1).state.under_min_isr)
         await produce(cluster, 1, b"never committed", acks=1)
         before = partition(cluster, 1).high_watermark
-        cut_off(cluster, 1, 0)
+        isolate(cluster, 1, 0)
         await cluster.until(lambda: led(cluster, 2) or led(cluster, 3))
         cluster.configure("t", {"min.insync.replicas": "1"})
         advanced: list[int] = []

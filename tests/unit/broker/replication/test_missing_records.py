@@ -80,7 +80,7 @@ def test_lost_records_are_reported_although_their_offsets_are_taken(tail: int, r
         path = partition(cluster, 1).log.segments.active.path
         size = len(cluster.brokers[BrokerId(1)].disk.contents()[path])
         for number in (2, 3):
-            cluster.cut(1, number, break_streams=True)
+            cluster.break_link(1, number, break_streams=True)
         for _ in range(tail):
             assert not (await produce(cluster, 1, acks=1)).error
         await cluster.brokers[BrokerId(1)].kill()
@@ -94,7 +94,7 @@ def test_lost_records_are_reported_although_their_offsets_are_taken(tail: int, r
         for number in (2, 3):
             broker = cluster.brokers[BrokerId(number)]
             broker.disk.overwrite(broker.segment("t", 0), broker.disk.contents()[broker.segment("t", 0)][:size])
-            cluster.cut(1, number, break_streams=True)
+            cluster.break_link(1, number, break_streams=True)
         for broker in [cluster.brokers[BrokerId(number)] for number in (2, 3)] * restarts:
             await broker.start()
             await asyncio.sleep(6)
@@ -175,7 +175,7 @@ def test_the_last_replica_in_sync_keeps_its_segments_or_reports_a_loss(are_zeroe
 
 @pytest.mark.rules("40")
 @pytest.mark.parametrize(("hit", "is_lost"), [((1, 2, 3), True), ((1, 2), False)])
-def test_segments_alone_that_are_all_cut_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
+def test_segments_alone_that_are_all_truncated_report_a_loss(hit: tuple[int, ...], is_lost: bool) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         for _ in range(2):
@@ -197,14 +197,14 @@ def test_segments_alone_are_compared_in_any_order_of_starts(order: tuple[int, ..
         await topic(cluster, replicas=(1, 2))
         for _ in range(2):
             assert not (await produce(cluster, 1)).error
-        cut = partition(cluster, 2).log.segments.active.path
+        truncated = partition(cluster, 2).log.segments.active.path
         for number in (1, 2):
             broker = cluster.brokers[BrokerId(number)]
             await broker.stop()
             for path, content in broker.disk.contents().items():
                 if path.endswith(("checkpoint", "partition.metadata", "klamm-state", ".summary")):
                     broker.disk.overwrite(path, None)
-                elif path == cut:
+                elif path == truncated:
                     broker.disk.overwrite(path, content[: len(content) // 2])
         for number in order:
             await cluster.brokers[BrokerId(number)].start()

@@ -59,7 +59,7 @@ async def produce(cluster: ReplicaWorld, number: int, sequence: int, *, epoch: i
 
 async def lose_the_isr(cluster: ReplicaWorld) -> None:
     for other in (2, 3):
-        cluster.cut(1, other, break_streams=False)
+        cluster.break_link(1, other, break_streams=False)
     # A follower lags only if there is a new record to copy.
     manager = cluster.brokers[1].manager  # type: ignore[index]
     assert manager is not None
@@ -161,7 +161,7 @@ def test_a_later_leader_has_a_batch_that_comes_too_early_come_again() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         assert (await produce(cluster, 1, 0)).base_offset == 0
         for other in (0, 2, 3):
-            cluster.cut(1, other, break_streams=False)
+            cluster.break_link(1, other, break_streams=False)
         await cluster.until(lambda: leads(cluster, 2))
         for sequence in (3, 4):
             assert (await produce(cluster, 2, sequence)).error is ErrorCode.NOT_ENOUGH_REPLICAS

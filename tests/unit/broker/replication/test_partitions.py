@@ -142,7 +142,7 @@ def test_a_log_that_cannot_be_made_is_reported_once_however_long_no_controller_i
             cluster.brokers[BrokerId(1)].disk.fail_next("make_folder", errno.ENOSPC, path_end="t-0")
         cluster.create_topic("t", [[1, 2]])
         await cluster.until(lambda: manager(cluster, 1).assignment._replicas_to_retry)
-        cluster.cut(1, 0, break_streams=True)
+        cluster.break_link(1, 0, break_streams=True)
         tries: set[int] = set()
         await cluster.until(
             lambda: tries.update(manager(cluster, 1).assignment._replicas_to_retry.values()) or len(tries) > 3

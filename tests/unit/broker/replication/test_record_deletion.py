@@ -56,7 +56,7 @@ def test_deleted_records_stay_deleted_if_all_brokers_die_right_after_the_answer(
             for number, broker in cluster.brokers.items():
                 synced = broker.disk.files[partition(cluster, number).log.state.path].durable
                 assert synced == partition(cluster, number).log.state.stored.encode()
-        await asyncio.gather(*(each.cut_power(has_synced=True) if has_syncs else each.kill() for each in brokers))
+        await asyncio.gather(*(each.fail_power(has_synced=True) if has_syncs else each.kill() for each in brokers))
         for broker in brokers:
             await broker.start()
             assert [log.log_start_offset for log in broker.log_manager.logs.values()] == [4]
@@ -121,7 +121,7 @@ def test_a_follower_a_compacted_topic_and_an_internal_topic_are_refused() -> Non
 def test_a_silent_replica_is_waited_for_until_the_time_is_up_or_it_is_fenced() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic_with_records(cluster)
-        cluster.cut(1, 3, break_streams=True)
+        cluster.break_link(1, 3, break_streams=True)
         assert await delete(cluster, 4, timeout_ms=300) == RecordDeletionOutcome(ErrorCode.REQUEST_TIMED_OUT, Offset(0))
         assert log_starts(cluster) == [4, 4, 0]
         assert await delete(cluster, 5, timeout_ms=0) == RecordDeletionOutcome(ErrorCode.REQUEST_TIMED_OUT, Offset(0))
@@ -140,7 +140,7 @@ def test_a_silent_replica_is_waited_for_until_the_time_is_up_or_it_is_fenced() -
 def test_waiters_are_notified_when_the_topic_or_the_leadership_goes() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic_with_records(cluster)
-        cluster.cut(1, 3, break_streams=True)
+        cluster.break_link(1, 3, break_streams=True)
         waiting = asyncio.ensure_future(delete(cluster, 4, timeout_ms=60_000))
         await asyncio.sleep(0.1)
         cluster.submit(Command(delete_topics=DeleteTopicsCommand(topics=[TopicReference(name="t")])))
@@ -150,7 +150,7 @@ def test_waiters_are_notified_when_the_topic_or_the_leadership_goes() -> None:
 
 
 @pytest.mark.job("slow")
-def test_others_have_their_turn_while_many_partitions_are_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_others_have_their_turn_while_many_partitions_are_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(cluster: ReplicaWorld) -> None:
         numbers = range(100)
         cluster.create_topic("t", [[1, 2]] * len(numbers))
@@ -163,7 +163,7 @@ def test_others_have_their_turn_while_many_partitions_are_cut(monkeypatch: pytes
             [PartitionProduce("t", None, number, None, records) for number in numbers], -1, 5_000
         )
 
-        def cut() -> int:
+        def deleted_count() -> int:
             return sum(
                 replica.log.log_start_offset for number in numbers if (replica := first.partitions.get("t", number))
             )
@@ -173,7 +173,7 @@ def test_others_have_their_turn_while_many_partitions_are_cut(monkeypatch: pytes
         deleting = asyncio.ensure_future(first.delete_records(wanted, 60_000))
         for _ in range(3):
             await asyncio.sleep(0)
-        assert 0 < cut() < len(numbers)
+        assert 0 < deleted_count() < len(numbers)
         assert await deleting == [RecordDeletionOutcome(ErrorCode.NONE, Offset(1))] * len(numbers)
 
     simulated(test)
@@ -189,7 +189,7 @@ def test_a_deletion_that_is_given_up_leaves_no_listener_behind(monkeypatch: pyte
         await cluster.until(
             lambda: all(getattr(first.partitions.get("t", number), "leader", None) for number in numbers)
         )
-        cluster.cut(1, 2, break_streams=False)
+        cluster.break_link(1, 2, break_streams=False)
         leaders = [found.leader for number in numbers if (found := first.partitions.get("t", number)) and found.leader]
         monkeypatch.setattr(scheduler, "TIME_SLICE_SECONDS", 0)
         wanted = [RecordDeletion(TopicPartition("t", number), 0) for number in numbers]
@@ -222,7 +222,7 @@ def test_a_replica_of_a_ladder_joins_the_isr_only_when_it_has_the_log_start() ->
         headers = [(DELIVER_AFTER, b"%d" % cluster.now_ms)]
         outcome = await produce(cluster, 1, b"moved", b"waiting", name=ladder, headers=headers, is_own_state=True)
         assert not outcome.error
-        cluster.cut(1, 3, break_streams=True)
+        cluster.break_link(1, 3, break_streams=True)
         cluster.fence(BrokerId(3))
         await cluster.until(lambda: 3 not in cluster.partition(ladder, 0).isr)
         partition(cluster, 1, ladder).log.advance_log_start_to(Offset(1))

@@ -13,7 +13,7 @@ from crc32c import crc32c
 from harness.fetching import fetch_from
 from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
-from harness.three_replicas import NO_SYNCS, cut_off, fetch, led, manager, partition, produce, replica, simulated, topic
+from harness.three_replicas import NO_SYNCS, fetch, isolate, led, manager, partition, produce, replica, simulated, topic
 from harness.virtual_loop import VirtualLoop
 from klamm.broker.log.views.consumer_read import read_for_consumer
 from klamm.broker.replication import fetch as fetch_module
@@ -110,7 +110,7 @@ def test_the_first_leader_of_a_topic_made_again_takes_its_producers_at_any_seque
 def test_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         sent = {"producer_id": 7, "base_sequence": 0}
         assert (await produce(cluster, 1, timeout_ms=100, **sent)).error is ErrorCode.REQUEST_TIMED_OUT
         assert partition(cluster, 1).log.log_end_offset == 1
@@ -128,7 +128,7 @@ def test_a_time_out_is_unknown_and_the_retry_finds_the_batch() -> None:
 def test_an_isr_that_shrinks_below_the_minimum_leaves_the_outcome_unknown() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         outcome = await produce(cluster, 1, timeout_ms=60_000)
         assert outcome.error is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         assert cluster.partition("t", 0).isr == (1,)
@@ -193,7 +193,7 @@ def test_a_new_leader_does_not_take_what_comes_behind_batches_that_it_never_got(
 
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 0, 2, 3)
+        isolate(cluster, 1, 0, 2, 3)
         for sequence in range(3):
             assert (await produce(cluster, 1, acks=1, producer_id=7, base_sequence=sequence)).error is ErrorCode.NONE
         await cluster.until(lambda: led(cluster, 2))
@@ -224,7 +224,7 @@ def test_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
 
         await topic(cluster)
         await produce(cluster, 1, b"common")
-        cut_off(cluster, 1, 0, 2, 3)
+        isolate(cluster, 1, 0, 2, 3)
         for number in range(3):
             await produce(cluster, 1, b"lost %d" % number, acks=1)
         await cluster.until(lambda: led(cluster, 2))
@@ -245,7 +245,7 @@ def test_replicas_hold_the_same_bytes_at_one_offset_and_epoch() -> None:
 def test_a_leader_without_a_controller_stops_acking() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 0, 3)
+        isolate(cluster, 1, 0, 3)
         outcome = await produce(cluster, 1, timeout_ms=300)
         assert outcome.error is ErrorCode.REQUEST_TIMED_OUT
         # It is deposed at that time, and learns of it when it can be reached again.
@@ -261,7 +261,7 @@ def test_a_leader_without_a_controller_stops_acking() -> None:
 def test_a_deposed_leader_answers_waiting_requests() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         waiting = asyncio.ensure_future(produce(cluster, 1, timeout_ms=60_000))
         reader = asyncio.ensure_future(fetch(cluster, 1, 0, wait_ms=60_000))
         await asyncio.sleep(0.05)
@@ -326,7 +326,7 @@ def test_a_reader_sees_nothing_that_is_not_committed() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         await produce(cluster, 1, b"b", acks=1)
         outcome = await fetch(cluster, 1, 0)
         assert [header.base_offset for _, header in batches(outcome.records)] == [0]
@@ -444,7 +444,7 @@ def test_kip_320_a_reader_learns_where_its_history_leaves_the_log() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         await produce(cluster, 1, b"lost", acks=1)
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: led(cluster, 2))
@@ -507,7 +507,7 @@ def test_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
         assert partition(cluster, 2).high_watermark == 0  # it does not know yet
-        cut_off(cluster, 2, 3)
+        isolate(cluster, 2, 3)
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: led(cluster, 2))
         tp = TopicPartition("t", 0)
@@ -732,7 +732,7 @@ def test_a_minimum_raised_by_a_reassignment_holds_for_the_smaller_isr_that_comes
 
         def second_joins_and_is_gone() -> None:
             if cluster.partition("t", 0).isr == (1, 2):
-                cut_off(cluster, 2, 0, 1)
+                isolate(cluster, 2, 0, 1)
                 cluster.fence(BrokerId(2))  # broker 1 learns of both at once
 
         cluster.on_commit.append(second_joins_and_is_gone)
@@ -751,9 +751,9 @@ def test_a_follower_that_was_at_the_log_end_does_not_join_without_a_fetch() -> N
         await topic(cluster)
         await produce(cluster, 1, b"a")
         for other in (0, 1, 3):
-            cluster.cut(2, other, break_streams=True)
+            cluster.break_link(2, other, break_streams=True)
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1, 3))
-        cluster._cut.discard(frozenset((2, 0)))  # the controllers can reach it again, its leader cannot
+        cluster._broken.discard(frozenset((2, 0)))  # the controllers can reach it again, its leader cannot
         await cluster.until(lambda: cluster.image.brokers[BrokerId(2)].active)
         await asyncio.sleep(1)
         assert cluster.partition("t", 0).isr == (1, 3)
@@ -766,9 +766,9 @@ def test_a_replica_that_was_away_from_the_controllers_alone_joins_again_without_
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        cluster.cut(2, 0, break_streams=True)
+        cluster.break_link(2, 0, break_streams=True)
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 2)
-        cluster._cut.clear()
+        cluster._broken.clear()
         await cluster.until(lambda: len(cluster.partition("t", 0).isr) == 3)
 
     simulated(test)
@@ -777,7 +777,7 @@ def test_a_replica_that_was_away_from_the_controllers_alone_joins_again_without_
 def test_a_leader_under_min_isr_keeps_a_bounded_account_of_what_is_not_committed() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         await produce(cluster, 1, timeout_ms=60_000)
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1,))
         for _ in range(1_200):
@@ -799,7 +799,7 @@ def test_a_replica_that_could_not_finish_starting_over_has_its_high_watermark_in
         await produce(cluster, 1, b"a")
         await cluster.until(lambda: partition(cluster, 3).high_watermark == 1)
         for other in (0, 1, 2):
-            cluster.cut(3, other, break_streams=True)
+            cluster.break_link(3, other, break_streams=True)
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1, 2))
         for value in (b"b", b"c"):
             await produce(cluster, 1, value)
@@ -821,7 +821,7 @@ def test_a_replica_that_could_not_start_over_does_so_when_there_is_space_again(o
         await topic(cluster)
         await produce(cluster, 1, b"a")
         for other in (0, 1, 2):
-            cluster.cut(3, other, break_streams=True)
+            cluster.break_link(3, other, break_streams=True)
         await cluster.until(lambda: cluster.partition("t", 0).isr == (1, 2))
         for value in (b"b", b"c"):
             await produce(cluster, 1, value)
@@ -955,7 +955,7 @@ def test_a_replica_whose_log_failed_says_so_again_to_whoever_elected_it_meanwhil
         await produce(cluster, 1, b"a")
         await cluster.until(lambda: partition(cluster, 2).high_watermark == 1)
         second = cluster.brokers[2]  # type: ignore[index]
-        cluster.cut(2, 0, break_streams=False)
+        cluster.break_link(2, 0, break_streams=False)
         second.disk.fail_next("sync", path_end=".log")
         with pytest.raises(KafkaStorageError):
             await partition(cluster, 2).log.flush()
@@ -1032,7 +1032,7 @@ def test_a_corrupt_replica_keeps_its_log_as_long_as_it_may_be_elected(
             start_over(self, offset)
 
         monkeypatch.setattr(Partition, "_start_over", watched)
-        cluster.cut(1, 0, break_streams=True)
+        cluster.break_link(1, 0, break_streams=True)
         first = cluster.brokers[1]  # type: ignore[index]
         first.disk.flip_bit(first.segment("t", 0), 8 * 30)
         assert (await fetch(cluster, 1, 0)).error is ErrorCode.KAFKA_STORAGE_ERROR
@@ -1207,7 +1207,7 @@ def test_a_replica_that_is_added_is_ticked_for_until_it_is_in_sync() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1, 2))
         await asyncio.sleep(2)
-        cluster.cut(1, 3, break_streams=True)
+        cluster.break_link(1, 3, break_streams=True)
         wanted = ReassignablePartition(topic="t", partition=0, replicas=[1, 2, 3])
         reassign = AlterPartitionReassignmentsCommand(partitions=[wanted])
         cluster.submit(Command(alter_partition_reassignments=reassign))
@@ -1225,7 +1225,7 @@ def test_a_replica_that_is_added_is_ticked_for_until_it_is_in_sync() -> None:
 def test_shutdown_answers_waiting_requests() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
-        cut_off(cluster, 1, 2, 3)
+        isolate(cluster, 1, 2, 3)
         waiting = asyncio.ensure_future(produce(cluster, 1, timeout_ms=60_000))
         reader = asyncio.ensure_future(fetch(cluster, 1, 0, wait_ms=60_000))
         await asyncio.sleep(0.01)

@@ -123,7 +123,7 @@ def test_a_follower_that_catches_up_does_not_hold_up_its_other_partitions() -> N
         cluster.brokers[BrokerId(1)].disk.has_cache = False
         threads = HeldThreads()
         calls = blocking_calls(cluster, threads)
-        cluster.cut(3, 1, break_streams=True)
+        cluster.break_link(3, 1, break_streams=True)
         await cluster.brokers[BrokerId(3)].start()
         await topic(cluster, "other", flush_messages=NO_SYNCS)
         calls.clear()  # the start has synced files

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from harness.three_replicas import cut_off, produce, simulated, topic
+from harness.three_replicas import isolate, produce, simulated, topic
 from simulator.worlds.replicas import LAG_MS, ReplicaWorld
 
 pytestmark = pytest.mark.job("slow")
@@ -32,7 +32,7 @@ def test_a_leader_that_stalls_all_the_time_still_removes_a_silent_follower() -> 
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"before")
-        cut_off(cluster, 3, 1)
+        isolate(cluster, 3, 1)
         await produce(cluster, 1, b"not copied", acks=1)
         for _ in range(20):
             stall(cluster)

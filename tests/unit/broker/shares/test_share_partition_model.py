@@ -36,8 +36,8 @@ class Comparison:
         self.random = random
         pause_ms, has_dead_letters = random.choice((0, 3)), random.random() < 0.5
         self.rules = DeliveryRules(random.randint(2, 4), 20, random.choice((5, 50)), pause_ms, 7, has_dead_letters)
-        cuts = sorted({0, END, *random.sample(range(END), 12)})
-        self.batches = [(first, end - 1) for first, end in pairwise(cuts) if random.random() < 0.8]
+        bounds = sorted({0, END, *random.sample(range(END), 12)})
+        self.batches = [(first, end - 1) for first, end in pairwise(bounds) if random.random() < 0.8]
         self.records = {offset: Record() for first, last in self.batches for offset in range(first, last + 1)}
         self.machine = SharePartition(Snapshot(0), self.rules)
         self.stored = Snapshot(0), self.as_stored()

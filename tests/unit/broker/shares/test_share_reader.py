@@ -6,11 +6,11 @@ from unittest.mock import Mock
 
 import pytest
 from klamm.broker.bucket.downloading import BROKER
-from klamm.broker.shares.cut_batches import CutBatches
 from klamm.broker.shares.delivery import Demand
 from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.share_partition import SharePartition
 from klamm.broker.shares.share_reader import READ_BYTES_MAX, Read, ShareReader, with_copies
+from klamm.broker.shares.sliced_batches import SlicedBatches
 from klamm.broker.shares.stored_state import Snapshot
 from klamm.proto.errors import ErrorCode
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
@@ -38,7 +38,7 @@ class Queue:
         self.core = SharePartition(Snapshot(0), DeliveryRules(delivery_count_limit=2, has_dead_letters=True))
         self.log = Mock()
         self.log.read.side_effect = self._read_log
-        self._reader = ShareReader(self.log, Mock(topic_id_partition=(None, 0)), CutBatches(), Mock())
+        self._reader = ShareReader(self.log, Mock(topic_id_partition=(None, 0)), SlicedBatches(), Mock())
 
     def _read_log(self, fetch: Mock, requester: object) -> list[Mock]:
         offset = fetch.partitions[0].fetch_offset

@@ -139,16 +139,16 @@ def test_v6_an_error_that_may_pass_is_waited_out_within_bounds(
     asking(test)
 
 
-def test_a_coordinator_that_hangs_or_is_cut_off_is_given_up_in_time() -> None:
+def test_a_coordinator_that_hangs_or_is_unreachable_is_given_up_in_time() -> None:
     async def test(it: Asking) -> None:
         async def hang(_: VerificationRequest) -> Sequence[ErrorCode]:
             await asyncio.sleep(3_600)
             raise AssertionError
 
-        async def cut_off(_: VerificationRequest) -> Sequence[ErrorCode]:
+        async def dropped(_: VerificationRequest) -> Sequence[ErrorCode]:
             raise NetworkError("the answer was lost")
 
-        for result in (hang, cut_off):
+        for result in (hang, dropped):
             it.response = result
             began_ms = it.clock.monotonic_ms()
             assert await it.client.check(question()) == [ErrorCode.NOT_ENOUGH_REPLICAS] * 2

@@ -20,7 +20,7 @@ def test_columns_that_do_not_fit_continue_on_the_next_line() -> None:
     assert table.body[:2] == ["orders          0   12", "  rdkafka-7c1f7c0e-4b1c-4f64-9d0b-8a37e5f0b8c2"]
 
 
-def test_a_name_that_is_longer_than_the_terminal_is_not_cut() -> None:
+def test_a_name_that_is_longer_than_the_terminal_is_not_truncated() -> None:
     name = "o" * 249
     table = lay_out_table(("topic", "partitions"), [(name, 3)], 80)
     assert table.body == [name, "           3"]

@@ -26,7 +26,7 @@ def retries(base: int, count: int) -> bytes:
     return bytes(data)
 
 
-def test_a_batch_that_begins_below_the_position_is_cut() -> None:
+def test_a_batch_that_begins_below_the_position_is_sliced() -> None:
     position = at(7)
     position.add(batch(5, 5) + batch(10, 2))
     assert taken(position) == [7, 8, 9, 10, 11]

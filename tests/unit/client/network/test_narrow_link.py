@@ -105,11 +105,11 @@ def test_a_single_call_lasts_while_pieces_arrive_and_no_longer() -> None:
             await client.refresh()
             response = await client.call_broker(0, "Fetch", FETCH, TIMEOUT_MS)
             assert LARGE in response.partitions[0].records
-            cut_off = asyncio.create_task(client.call_broker(0, "Fetch", FETCH, TIMEOUT_MS))
+            dropped = asyncio.create_task(client.call_broker(0, "Fetch", FETCH, TIMEOUT_MS))
             await asyncio.sleep(0.5)
             relay.silence()
             with pytest.raises(RequestTimedOutError):
-                await cut_off
+                await dropped
         finally:
             await client.close()
 

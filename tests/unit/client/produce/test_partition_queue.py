@@ -162,7 +162,7 @@ def test_out_of_order_behind_a_failed_batch_goes_again_as_it_is() -> None:
     assert [(batch.producer_epoch, batch.base_sequence) for batch in batches] == [(0, 0), (0, 10)]
 
 
-def test_out_of_order_does_not_cut_short_the_wait_of_the_batch_before() -> None:
+def test_out_of_order_does_not_shorten_the_wait_of_the_batch_before() -> None:
     # A leader with a full disk refuses the first batch, and so the second. Without the wait both would be sent again at
     # once, for ever.
     queue, batches = queue_of(2)

@@ -43,15 +43,15 @@ def test_large_answers_push_out_more(monkeypatch: pytest.MonkeyPatch) -> None:
     st.lists(st.integers(0, 30), max_size=80),
     st.integers(0, 80),
 )
-def test_a_restored_controller_forgets_at_the_same_time(sizes: list[int], cut: int) -> None:
+def test_a_restored_controller_forgets_at_the_same_time(sizes: list[int], split: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(module, "RESPONSES_MAX", 12)
         patch.setattr(module, "RESPONSES_BYTES_MAX", 200)
         patch.setattr(module, "_PIECE_SIZE", 5)
         pairs = [(number.to_bytes(2, "big"), b"x" * size) for number, size in enumerate(sizes)]
-        live = RememberedResponses.of(pairs[:cut])
+        live = RememberedResponses.of(pairs[:split])
         restored = RememberedResponses.of(live)
-        for pair in pairs[cut:]:
+        for pair in pairs[split:]:
             live, restored = live.with_response(*pair), restored.with_response(*pair)
         assert live == restored
         assert (live.count, live.size_bytes) == (restored.count, restored.size_bytes)

@@ -546,7 +546,7 @@ def test_a_late_replica_does_not_yield_records_that_the_leader_has_appended_and_
 
 
 @pytest.mark.rules("37")
-def test_a_last_leader_is_complete_without_the_records_that_a_power_cut_has_kept_it_from_syncing() -> None:
+def test_a_last_leader_is_complete_without_the_records_that_a_power_failure_has_kept_it_from_syncing() -> None:
     scene = Scene().stop(3, 2, 1)
     scene.start({1: log_of(5), 3: log_of(7)}, is_clean=False, has_synced=True)
     scene.wait(GRACE_MS)
@@ -554,7 +554,7 @@ def test_a_last_leader_is_complete_without_the_records_that_a_power_cut_has_kept
 
 
 @pytest.mark.rules("37")
-def test_a_late_replica_yields_records_that_a_power_cut_has_kept_the_leader_from_syncing() -> None:
+def test_a_late_replica_yields_records_that_a_power_failure_has_kept_the_leader_from_syncing() -> None:
     scene = Scene().stop(3, 2, 1)
     scene.start({1: log_of(5), 3: log_of(5)}, is_clean=False, has_synced=True)
     scene.wait(GRACE_MS)
@@ -622,7 +622,7 @@ def test_a_follower_that_keeps_older_records_takes_over_under_load() -> None:
 # --- leaders that their followers cannot reach -------------------------------------------------------------------
 
 
-def cut_off_leader(scene: Scene) -> None:
+def isolated_leader(scene: Scene) -> None:
     scene.probed(2, reachable=[3], unreachable=[1])
     scene.probed(3, reachable=[2], unreachable=[1])
 
@@ -633,7 +633,7 @@ def cut_off_leader(scene: Scene) -> None:
 def test_a_leader_that_no_follower_reaches_gives_way_and_stays_away(minimum: str, isr: list[int]) -> None:
     scene = Scene(min_insync_replicas=minimum)
     scene.cluster.alter_isr("a", 0, isr)
-    cut_off_leader(scene)
+    isolated_leader(scene)
     scene.answer({1: log_of(12, hw=9), 2: log_of(9, hw=8), 3: log_of(9, hw=8)})
     assert scene.state == (2, [2, 3])
     assert not scene.must_keep(1)
@@ -651,14 +651,14 @@ def test_a_leader_that_no_follower_reaches_gives_way_and_stays_away(minimum: str
 def test_a_leader_stays_if_it_has_committed_records_alone() -> None:
     scene = Scene(min_insync_replicas="1")
     scene.cluster.alter_isr("a", 0, [1])
-    cut_off_leader(scene)
+    isolated_leader(scene)
     assert scene.commands == []
 
 
 @pytest.mark.rules("38")
 def test_a_leader_comes_back_for_good_if_the_followers_turn_out_to_be_short() -> None:
     scene = Scene()
-    cut_off_leader(scene)
+    isolated_leader(scene)
     scene.answer({1: log_of(12, hw=9), 2: log_of(5), 3: log_of(5)})
     scene.wait(10 * DEPOSE_AGAIN_MS)
     assert scene.state == (1, [1])

@@ -66,7 +66,7 @@ def test_row_01_entries_terms_and_votes_are_synced(tmp_path: Path, monkeypatch: 
     folder.close()
 
 
-def test_row_01_a_power_cut_takes_nothing_that_was_acked() -> None:
+def test_row_01_a_power_failure_takes_nothing_that_was_acked() -> None:
     node = Node()
     responses = node.append(entries(2, 5), (1, 0), commit=1)
     assert responses[-1][1].next_node_index.next_node_index == 6
@@ -182,7 +182,7 @@ def test_row_03_a_damaged_snapshot_stops_the_start(tmp_path: Path, caplog: pytes
 # Row 4: a follower truncates its log on any append whose previous entry is not its last one.
 
 
-def test_row_04_a_late_append_cuts_nothing() -> None:
+def test_row_04_a_late_append_truncates_nothing() -> None:
     released = ReleasedNode()
     released.append(entries(2, 10), (1, 0), commit=10)
     assert released.raft.raftCommitIndex == 10
@@ -195,7 +195,7 @@ def test_row_04_a_late_append_cuts_nothing() -> None:
     assert (node.core.last_index, node.core.commit_index) == (10, 10)
 
 
-def test_row_04_a_conflict_is_cut_where_it_begins() -> None:
+def test_row_04_a_conflict_is_truncated_where_it_begins() -> None:
     node = Node()
     node.append(entries(2, 10), (1, 0), commit=4)
     responses = node.append(entries(5, 6, 1) + entries(7, 8, 2), (4, 1), commit=4, term=2)
@@ -273,7 +273,7 @@ def test_row_05_a_late_vote_of_an_earlier_term_makes_no_repeated_one_count() -> 
     assert node.core.last_index == 1  # two of five: it does not lead
 
 
-def test_row_05_a_node_that_was_cut_off_does_not_depose_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_05_a_node_that_was_isolated_does_not_depose_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
     with library_clock(monkeypatch) as clock:
         released = ReleasedNode()
         released.lead(clock)
@@ -288,7 +288,7 @@ def test_row_05_a_node_that_was_cut_off_does_not_depose_the_leader(monkeypatch: 
     assert leader is not None and leader.core is not None
     term = leader.core.term
     away = next(node_id for node_id in network.voters if node_id != leader.node_id)
-    network.cut_off(away)
+    network.isolate(away)
     network.run(30_000)
     network.heal()
     network.run(10_000)
@@ -316,7 +316,7 @@ def test_row_06_a_leader_without_a_majority_steps_down(monkeypatch: pytest.Monke
         assert leader is not None and leader.core is not None
         core = leader.core
         network.run(network.random.randrange(1_000))
-        network.cut_off(leader.node_id)
+        network.isolate(leader.node_id)
         assert network.run(1_500, lambda core=core: core.role is not RaftRole.LEADER)
         network.heal()
         network.run(10_000)

@@ -88,7 +88,7 @@ def test_a_crash_anywhere_leaves_a_prefix_with_all_that_was_synced(seed: int) ->
 
 
 @pytest.mark.job("slow")
-def test_a_torn_end_that_was_never_synced_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_torn_end_that_was_never_synced_is_truncated(caplog: pytest.LogCaptureFixture) -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 3)
@@ -99,13 +99,13 @@ def test_a_torn_end_that_was_never_synced_is_cut_off(caplog: pytest.LogCaptureFi
     add(journal, 1)
     journal.sync()
     intact = content(disk)
-    for cut in range(end, journal.size_bytes):
-        disk.replace(PATH, intact[:cut] + bytes(len(intact) - cut))
+    for kept_bytes in range(end, journal.size_bytes):
+        disk.replace(PATH, intact[:kept_bytes] + bytes(len(intact) - kept_bytes))
         assert reopen(disk) == before
     assert "journal_tail_cut" in caplog.text
 
 
-def test_a_cut_end_takes_new_entries() -> None:
+def test_a_truncated_end_takes_new_entries() -> None:
     disk = MemoryDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 3)
@@ -223,7 +223,7 @@ def test_what_a_failed_sync_left_in_the_page_cache_is_written_again_before_it_co
 
 
 @pytest.mark.rules("25")
-def test_a_cut_whose_sync_failed_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_truncation_whose_sync_failed_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = RefusingDisk(Random(0))
     journal = new_journal(disk)
     add(journal, 5)

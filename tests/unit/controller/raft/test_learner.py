@@ -41,11 +41,11 @@ def test_a_wiped_controller_elects_nobody_who_lacks_what_it_once_acked(seed: int
     assert [message["type"] for _, message in released.transport.sent] == ["response_vote"]
 
     network, leader, wiped, behind = quorum(seed)
-    network.cut_off(behind.node_id)
+    network.isolate(behind.node_id)
     assert commit(network, "held by two")
     network.wipe(wiped.node_id)
     network.heal()
-    network.cut_off(leader.node_id)
+    network.isolate(leader.node_id)
     network.readmit(wiped.node_id)
     network.start(wiped.node_id)
     network.run(20_000)
@@ -84,7 +84,7 @@ def test_a_learner_does_not_campaign_when_its_deadline_falls_between_two_reading
 
 def test_a_learner_does_not_count_for_a_commit() -> None:
     network, leader, wiped, away = quorum(1)
-    network.cut_off(away.node_id)
+    network.isolate(away.node_id)
     network.wipe(wiped.node_id)
     network.readmit(wiped.node_id)
     network.start(wiped.node_id)
@@ -99,7 +99,7 @@ def test_a_learner_does_not_count_for_a_commit() -> None:
 
 def test_a_restart_does_not_make_a_learner_a_voter() -> None:
     network, _, wiped, away = quorum(2)
-    network.cut_off(away.node_id)
+    network.isolate(away.node_id)
     network.wipe(wiped.node_id)
     network.readmit(wiped.node_id)
     for _ in range(4):

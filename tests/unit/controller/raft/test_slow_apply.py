@@ -122,7 +122,7 @@ def test_a_leader_whose_disk_stalls_goes_on_leading(leader_on_a_slow_disk: Node)
     assert node.core.role is RaftRole.FOLLOWER
 
 
-def test_a_leader_that_is_cut_off_steps_down_though_its_disk_is_busy_all_the_time(leader_on_a_slow_disk: Node) -> None:
+def test_a_leader_that_is_isolated_steps_down_though_its_disk_is_busy_all_the_time(leader_on_a_slow_disk: Node) -> None:
     node = leader_on_a_slow_disk
     syncs = 0
     while node.core.role is RaftRole.LEADER:

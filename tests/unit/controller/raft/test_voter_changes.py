@@ -76,7 +76,7 @@ def test_a_new_controller_gets_the_log_before_it_gets_its_vote() -> None:
     for number in range(40):  # some of it is only in the snapshot
         assert commit(network, f"c{number}")
     network.join(NEW)
-    network.cut_off(NEW)
+    network.isolate(NEW)
     network.add(NEW)
     network.run(1_000)
     assert NEW not in network.current_voters()
@@ -93,7 +93,7 @@ def test_one_change_at_a_time() -> None:
     leader = led(network)
     others = [node_id for node_id in network.voters if node_id != leader.node_id]
     for other in (*others, NEW):
-        network.cut.add((other, leader.node_id))  # nothing can be committed
+        network.broken.add((other, leader.node_id))  # nothing can be committed
     network.remove(others[0])
     network.run(50)
     assert len(leader.core.voters.voters) == 2  # type: ignore[union-attr]

@@ -61,7 +61,7 @@ def test_a_quorum_has_at_least_one_voter_and_not_too_many() -> None:
         assert refused.value.error_code is ErrorCode.POLICY_VIOLATION
 
 
-def test_the_newest_set_in_the_log_counts_until_it_is_cut_off() -> None:
+def test_the_newest_set_in_the_log_counts_until_it_is_truncated() -> None:
     history = VoterHistory()
     assert (history.newest, history.at(100)) == (None, b"")
     history.add(5, b"five")

@@ -43,13 +43,13 @@ def test_idle_clients_push_nothing_out(monkeypatch: pytest.MonkeyPatch) -> None:
     assert ([each.began for each in log.ended_after(4)], log.ended_after(6)) == ([4, 5], [])
 
 
-def test_a_pending_request_is_replaced_cut_short_or_forgotten() -> None:
+def test_a_pending_request_is_replaced_interrupted_or_forgotten() -> None:
     log = request_log.RequestLog()
     for name in ("1.7.1", "1.7.2", "1.70.1"):
         assert not log.add(seen("JoinGroup", id=name, outcome="pending"))
     assert log.add(seen("JoinGroup", id="1.7.1"))
     assert len(log.all()) == 3
-    assert [(each.id, each.outcome) for each in log.cut_short("1.7.")] == [("1.7.2", "unanswered")]
+    assert [(each.id, each.outcome) for each in log.interrupted("1.7.")] == [("1.7.2", "unanswered")]
     log.forget()
     assert not log.add(seen("JoinGroup", id="1.70.1"))
     assert log.all() == []

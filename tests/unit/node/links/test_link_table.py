@@ -4,7 +4,7 @@ import math
 
 import pytest
 from harness.link_tables import CONTROLLER, ScriptedTable, broker
-from klamm.node.links.link import MISSES_BEFORE_CUT, Link, Size, Target
+from klamm.node.links.link import MISSES_BEFORE_BREAK, Link, Size, Target
 from klamm.node.links.link_table import DEMAND_MS, FAST_INTERVAL_MS, PROBES_PER_SECOND_MAX, SLOW_INTERVAL_MS
 
 pytestmark = pytest.mark.rules("38")
@@ -45,11 +45,11 @@ def test_a_link_on_demand_is_probed_while_it_is_wanted_or_silent() -> None:
     assert interval_ms(script, link) == math.inf
 
 
-def test_a_large_cluster_probes_a_cut_link_often_although_nothing_waits_for_it() -> None:
+def test_a_large_cluster_probes_a_broken_link_often_although_nothing_waits_for_it() -> None:
     """Its broker may be fenced now. When it returns, the old cut must not keep it from leading."""
     script = ScriptedTable(range(2, 202))
-    script.miss(2, times=MISSES_BEFORE_CUT)
-    script.miss(3, times=MISSES_BEFORE_CUT, they_run=False)
+    script.miss(2, times=MISSES_BEFORE_BREAK)
+    script.miss(3, times=MISSES_BEFORE_BREAK, they_run=False)
     assert interval_ms(script, script.link(2)) == SLOW_INTERVAL_MS
     assert interval_ms(script, script.link(3)) == interval_ms(script, script.link(4))
 

@@ -50,7 +50,7 @@ def test_a_response_that_nobody_waits_for_is_logged_as_info() -> None:
     assert " ERROR " in LineFormatter("broker-1").format(record)
 
 
-def test_a_very_long_message_is_cut() -> None:
+def test_a_very_long_message_is_truncated() -> None:
     text = line("group=%s", "g" * 1_000_000)
     assert len(text) < 11_000
     assert text.endswith("g... (1000006 characters)")

@@ -62,9 +62,9 @@ def test_large_records_are_not_held_twice(codec: int) -> None:
 
 def test_bytes_that_are_not_of_the_codec_are_refused(codec: int) -> None:
     data = compress(TEXT, codec)
-    for cut in (1, 3, 20, len(data) // 2, len(data) - 1):
+    for kept_bytes in (1, 3, 20, len(data) // 2, len(data) - 1):
         with pytest.raises((CorruptRecordError, InvalidRecordError)):
-            decompress(data[:cut], codec, 1 << 24)
+            decompress(data[:kept_bytes], codec, 1 << 24)
     for garbage in (b"\x00" * 50, b"\xff" * 50, b"hello, world"):
         with pytest.raises((CorruptRecordError, InvalidRecordError)):
             decompress(garbage, codec, 1 << 24)
@@ -82,7 +82,7 @@ def test_only_the_first_lz4_frame_is_read(codec: int) -> None:
 
 
 @pytest.mark.parametrize("codec", LZ4_VARIANTS, indirect=True)
-def test_an_lz4_frame_with_checksums_is_refused_wherever_it_is_cut_or_changed(codec: int) -> None:
+def test_an_lz4_frame_with_checksums_is_refused_wherever_it_is_truncated_or_changed(codec: int) -> None:
     for position in range(len(LZ4_WITH_CHECKSUMS)):
         changed = bytearray(LZ4_WITH_CHECKSUMS)
         changed[position] ^= 1

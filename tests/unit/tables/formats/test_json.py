@@ -256,7 +256,7 @@ def test_damaged_records_are_refused_or_read_like_the_reference(examples: int) -
     @settings(max_examples=examples * 3)
     @given(st.lists(st.tuples(st.integers(0, len(good)), st.integers(0, 4), pieces), min_size=1, max_size=2))
     def check(changes: list[tuple[int, int, bytes]]) -> None:
-        records = [good] * 8 + [good[:at] + piece + good[at + cut :] for at, cut, piece in changes]
+        records = [good] * 8 + [good[:at] + piece + good[at + removed :] for at, removed, piece in changes]
         try:
             rows = codec.decode(pa.array(records)).to_pylist()
         except InvalidRecordError:

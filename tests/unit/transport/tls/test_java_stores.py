@@ -65,7 +65,7 @@ def test_a_trust_store_is_no_key_store(write: Write) -> None:
         key_store_as_pem(write("secret", trusted=CA.certificate), "secret", None)
 
 
-def test_a_store_that_is_cut_off_is_refused() -> None:
+def test_a_store_that_is_truncated_is_refused() -> None:
     data = as_jks("secret", NODE)
     for size in range(4, len(data), 7):
         with pytest.raises(KafkaConfigurationError, match="damaged"):

@@ -93,7 +93,7 @@ def test_records_are_kafkas_byte_for_byte(key: object, key_hex: str, value: obje
 
 
 @pytest.mark.parametrize(("key", "key_hex", "value", "value_hex"), EXAMPLES)
-def test_a_record_cut_short_is_an_error_of_ours(key: object, key_hex: str, value: object, value_hex: str) -> None:
+def test_a_truncated_record_is_an_error_of_ours(key: object, key_hex: str, value: object, value_hex: str) -> None:
     key_bytes, value_bytes = bytes.fromhex(key_hex), bytes.fromhex(value_hex)
     parsed = parse_key(key_bytes)
     assert parsed is not None

@@ -113,7 +113,7 @@ def test_a_running_checkpoint_holds_up_neither_a_new_log_nor_the_truncation_of_u
     async def main() -> None:
         async with folder.slow_checkpoint():
             folder.manager.create("other", uuid4(), 0, CONFIG).truncate_fully_and_start_at(Offset(7))
-            assert not log.checkpoint.prepare_cut(Offset(10))
+            assert not log.checkpoint.prepare_truncation(Offset(10))
             log.truncate_to(Offset(10))
 
     asyncio.run(main())
@@ -131,7 +131,7 @@ def test_a_checkpoint_that_is_being_written_counts_as_written() -> None:
 
     async def main() -> None:
         async with folder.slow_checkpoint():
-            assert log.checkpoint.prepare_cut(Offset(10))
+            assert log.checkpoint.prepare_truncation(Offset(10))
             folder.manager.delete(TopicIdPartition(new.topic_id, 0))
             assert folder.manager.checkpointer.is_name_in_use(new.topic_partition)
 
@@ -145,16 +145,16 @@ def test_a_checkpoint_that_is_being_written_counts_as_written() -> None:
 def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stored: tuple[int, int]) -> None:
     folder = Folder(5)
 
-    async def cut(log: PartitionLog) -> None:
-        assert log.checkpoint.prepare_cut(Offset(offset))
+    async def truncate(log: PartitionLog) -> None:
+        assert log.checkpoint.prepare_truncation(Offset(offset))
         await folder.manager.checkpoint()
         assert folder.stored(log) == stored
-        assert not log.checkpoint.prepare_cut(Offset(offset))
+        assert not log.checkpoint.prepare_truncation(Offset(offset))
         log.truncate_to(Offset(offset))
         log.checkpoint.write()
 
     async def main() -> None:
-        await asyncio.gather(*map(cut, folder.logs))
+        await asyncio.gather(*map(truncate, folder.logs))
 
     asyncio.run(main())
     assert folder.disk.checkpoints <= 2 and not folder.disk.checkpoints_on_loop
@@ -165,7 +165,7 @@ def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stor
 def test_the_checkpoints_rise_again_if_a_prepared_truncation_never_comes() -> None:
     folder = Folder()
     (log,) = folder.logs
-    assert log.checkpoint.prepare_cut(Offset(2))
+    assert log.checkpoint.prepare_truncation(Offset(2))
     for _ in range(2):
         folder.checkpoint()
         assert folder.stored(log) == (2, 2)
@@ -178,9 +178,9 @@ def test_the_checkpoints_rise_again_if_a_prepared_truncation_never_comes() -> No
 def test_a_truncation_whose_checkpoint_has_failed_writes_it_itself() -> None:
     folder = Folder()
     (log,) = folder.logs
-    assert log.checkpoint.prepare_cut(Offset(7))
+    assert log.checkpoint.prepare_truncation(Offset(7))
     folder.disk.fail_next("pwrite", errno.EIO)
     folder.checkpoint()
-    assert not log.checkpoint.prepare_cut(Offset(7))
+    assert not log.checkpoint.prepare_truncation(Offset(7))
     log.truncate_to(Offset(7))
     assert folder.stored(log) == (4, 4)

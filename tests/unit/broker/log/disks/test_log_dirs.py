@@ -141,7 +141,7 @@ def test_directories_that_do_not_belong_together_are_refused_and_unlocked() -> N
 def test_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
     disk = used_disk()
     disk.move_folder("/a/t-0", "/b/t-0")
-    cut = disk.copy()
+    crashed = disk.copy()
     dirs = opened(disk)
     assert (places(dirs), dirs.previous_broker_epoch) == (["/b/t-0", "/b/t-1"], 1)
     dirs.managers[0].checkpointer.write()
@@ -149,9 +149,9 @@ def test_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
     dirs = opened(disk)
     assert (dirs.logs[KEY].log_start_offset, dirs.logs.high_watermark(KEY)) == (2, 12)
 
-    last = max(path for path in cut.files if path.startswith("/b/t-0/") and path.endswith(".log"))
-    cut.overwrite(last, None)
-    dirs = opened(cut)
+    last = max(path for path in crashed.files if path.startswith("/b/t-0/") and path.endswith(".log"))
+    crashed.overwrite(last, None)
+    dirs = opened(crashed)
     assert (dirs.previous_broker_epoch, missing_up_to(dirs.logs[KEY])) == (None, 12)
 
 

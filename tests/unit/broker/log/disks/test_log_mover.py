@@ -118,7 +118,7 @@ def test_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_p
             disk.changes_until_kill, has_crashed = None, False
             records = content(filled(dirs, 1))
             await log.flush()
-        disk.power_cut(Random(changes)) if loses_power else disk.crash()
+        disk.power_failure(Random(changes)) if loses_power else disk.crash()
         if not has_crashed:
             assert KEY not in opened(disk.copy(), "/a").logs
         if not loses_power and "/b/t-0" in disk.folders:  # a fake power cut tears a folder that was just renamed

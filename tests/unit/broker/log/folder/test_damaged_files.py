@@ -95,7 +95,7 @@ def stopped(stop: str) -> FakeFileSystem:
     disk = original.copy()
     disk.files["/data/.lock"].number = original.files["/data/.lock"].number
     if stop == "rebooted":
-        disk.power_cut(Random(0))
+        disk.power_failure(Random(0))
     return disk
 
 
@@ -622,7 +622,7 @@ def with_unsynced_batches(
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["killed", "rebooted"])
 @pytest.mark.parametrize("byte", [7, 9, 11, 16, 18, 26, 70])  # offset, length twice, magic, CRC, count, value
-@pytest.mark.mutant("recovery_cuts_at_damage")
+@pytest.mark.mutant("recovery_truncates_at_damage")
 def test_a_flipped_bit_does_not_cost_the_batches_after_it(stop: str, byte: int) -> None:
     disk, path, size = with_unsynced_batches(stop)
     disk.flip_bit(path, 8 * (3 * size + byte) + 2)
@@ -648,7 +648,7 @@ def test_a_last_batch_that_waits_for_a_repair_keeps_its_offsets_over_a_clean_res
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize(("stop", "committed"), [("killed", None), ("rebooted", None), ("rebooted", 5)])
-def test_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_rest_is_kept(
+def test_a_hole_ends_the_log_only_if_a_power_failure_explains_it_and_the_rest_is_kept(
     stop: str, committed: int | None
 ) -> None:
     disk, path, size = with_unsynced_batches(stop, committed)
@@ -661,7 +661,7 @@ def test_a_hole_ends_the_log_only_if_a_power_cut_explains_it_and_the_rest_is_kep
 
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("checkpoints", ["intact", "missing", "empty", "one is old"])
-def test_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after_it(checkpoints: str) -> None:
+def test_a_hole_of_a_power_failure_does_not_cost_the_committed_records_after_it(checkpoints: str) -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.files[path].data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
     for name in [name for name in disk.files if name.count("/") == 2 and name.endswith("checkpoint")]:
@@ -675,7 +675,7 @@ def test_a_hole_of_a_power_cut_does_not_cost_the_committed_records_after_it(chec
         assert (ranges(log), log.log_end_offset, set_aside(disk), reports_clean(manager)) == ([(3, 5)], 10, [], False)
         assert offsets(content(log, 5)) == [(offset, offset + 1) for offset in range(5, 10)]
         manager.checkpointer.write()
-        disk.power_cut(Random(0))
+        disk.power_failure(Random(0))
 
 
 @pytest.mark.rules("40")
@@ -688,7 +688,7 @@ def test_an_old_checkpoint_of_high_watermarks_hides_no_loss() -> None:
 
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("committed", [9, 3])
-def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_cut(committed: int) -> None:
+def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_failure(committed: int) -> None:
     """Uncommitted batches that it lacks may have been truncated, and have come back."""
     disk = FakeFileSystem()
     manager = opened(disk)
@@ -704,7 +704,7 @@ def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_cut(com
 
 
 @pytest.mark.rules("18")
-def test_a_hole_before_batches_that_may_have_come_back_is_cut_off_with_them() -> None:
+def test_a_hole_before_batches_that_may_have_come_back_is_truncated_with_them() -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=10, later_epoch=3)
     data = disk.files[path].data
     data[3 * size + 30 : 5 * size] = bytes(2 * size - 30)
@@ -745,7 +745,7 @@ def test_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int
 # -- logs that may be short
 
 
-def cut_last_segment(disk: FakeFileSystem) -> None:
+def truncate_last_segment(disk: FakeFileSystem) -> None:
     path = segments_of(disk, "t")[-1]
     data = disk.contents()[path]
     disk.overwrite(path, data[: 12 + int.from_bytes(data[8:12], "big")])
@@ -768,7 +768,7 @@ def restore_older_log(disk: FakeFileSystem) -> None:
 
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", ["clean", "killed"])
-@pytest.mark.parametrize("damage", [cut_last_segment, lose_last_segment, lose_log, restore_older_log])
+@pytest.mark.parametrize("damage", [truncate_last_segment, lose_last_segment, lose_log, restore_older_log])
 def test_a_short_log_is_not_reported_as_clean_and_knows_what_was_committed(
     stop: str, damage: Callable[[FakeFileSystem], None]
 ) -> None:
@@ -870,5 +870,5 @@ def test_a_topic_id_that_an_operator_has_written_counts_if_the_cluster_has_it(st
     assert KEY in manager.logs
     manager.restore_topic_id(TopicPartition("t", 0), key.topic_id)
     assert content(manager.logs[key]) == expected
-    disk.power_cut(Random(0))
+    disk.power_failure(Random(0))
     assert (content(opened(disk).logs[key], 2), set_aside(disk)) == (expected, [])

@@ -260,7 +260,7 @@ def test_a_log_start_that_nothing_confirms_explains_no_deletion(stop: str, check
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("has_checked_file", [False, True])
-def test_a_power_cut_during_the_first_checkpoint_of_a_log_raises_no_doubt(has_checked_file: bool) -> None:
+def test_a_power_failure_during_the_first_checkpoint_of_a_log_raises_no_doubt(has_checked_file: bool) -> None:
     for changes in count():
         disk = FakeFileSystem()
         if has_checked_file:
@@ -271,7 +271,7 @@ def test_a_power_cut_during_the_first_checkpoint_of_a_log_raises_no_doubt(has_ch
         try:
             log.advance_log_start_to(Offset(3), at_once=True)
         except Killed:
-            disk.power_cut(Random(changes))
+            disk.power_failure(Random(changes))
         else:
             break
         manager = opened(disk)

@@ -431,7 +431,7 @@ def test_no_checkpoint_covers_a_log_that_starts_over(place: Place) -> None:
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.job("slow")
-def test_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
+def test_a_power_failure_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
     for changes in range(100):
         place = disk, _ = FakeFileSystem(), FakeClock()
         manager = filled(place)
@@ -443,7 +443,7 @@ def test_a_power_cut_while_a_log_starts_over_leaves_no_hole(seed: int) -> None:
         try:
             log.truncate_fully_and_start_at(Offset(0))
         except Killed:
-            disk.power_cut(Random(100 * seed + changes))
+            disk.power_failure(Random(100 * seed + changes))
             found = offsets(content(opened(place).logs[KEY]))
             assert [begin for begin, _ in found] == list(range(len(found)))
         else:
@@ -582,21 +582,21 @@ def test_long_topic_names_can_be_deleted(tmp_path: Path) -> None:
     stop(manager)
 
 
-@pytest.mark.parametrize("cut", ["no metadata", "no files", "torn metadata", "no segment"])
-def test_a_crash_while_a_log_was_made_leaves_no_log(cut: str, place: Place) -> None:
+@pytest.mark.parametrize("stage", ["no metadata", "no files", "torn metadata", "no segment"])
+def test_a_crash_while_a_log_was_made_leaves_no_log(stage: str, place: Place) -> None:
     disk, _ = place
     manager = opened(place)
     manager.create("t", TOPIC_ID, 0, CONFIG)
     disk.crash()
-    if cut == "no segment":
+    if stage == "no segment":
         del disk.files[f"/data/t-0/{0:020d}.log"]
         assert opened(place).logs[KEY].log_end_offset == 0
         return
     del disk.files["/data/t-0/klamm-state"]  # it is written after the topic id
     metadata = disk.files.pop("/data/t-0/partition.metadata")
-    if cut == "no files":
+    if stage == "no files":
         del disk.files[f"/data/t-0/{0:020d}.log"]
-    elif cut == "torn metadata":
+    elif stage == "torn metadata":
         del metadata.data[-1:]
         disk.files["/data/t-0/partition.metadata"] = metadata
     manager = opened(place)
@@ -852,7 +852,7 @@ async def test_a_log_deleted_under_a_flush_does_no_harm(place: Place) -> None:
     assert disk.open_count == 0
 
 
-def test_a_deleted_segment_that_a_power_cut_brings_back_costs_no_later_record(place: Place) -> None:
+def test_a_deleted_segment_that_a_power_failure_brings_back_costs_no_later_record(place: Place) -> None:
     """The segments after it stay deleted, so there is a gap in front of the records that were kept."""
     disk, _ = place
     manager = filled(place)

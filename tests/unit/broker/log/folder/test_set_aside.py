@@ -27,7 +27,7 @@ def test_a_copy_is_kafkas_segment_files_in_a_folder_that_kafka_ignores() -> None
         "set-aside.json",
     ]
     assert folder.bytes_of(entry) == content(folder.log, 10)
-    folder.disk.power_cut(Random(1))
+    folder.disk.power_failure(Random(1))
     again = Folder(disk=folder.disk)
     assert again.entries() == [entry]
     assert again.bytes_of(entry) == folder.bytes_of(entry)

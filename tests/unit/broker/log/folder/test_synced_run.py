@@ -76,28 +76,28 @@ def running(disk: FakeFileSystem, epoch: int = 7, config: LogConfig = SYNCED) ->
     return manager, log
 
 
-def epoch_after_power_cut(disk: FakeFileSystem, seed: int) -> int | None:
-    disk.power_cut(Random(seed))
+def epoch_after_power_failure(disk: FakeFileSystem, seed: int) -> int | None:
+    disk.power_failure(Random(seed))
     return opened(disk).killed_broker_epoch
 
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_run_that_synced_all_is_trusted_after_power_cuts(seed: int) -> None:
+def test_a_run_that_synced_all_is_trusted_after_power_failures(seed: int) -> None:
     disk = FakeFileSystem()
     running(disk)
-    assert epoch_after_power_cut(disk, seed) == 7
-    assert epoch_after_power_cut(disk, seed) == 7  # before it has registered again
+    assert epoch_after_power_failure(disk, seed) == 7
+    assert epoch_after_power_failure(disk, seed) == 7  # before it has registered again
 
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_batch_that_the_power_cut_has_torn_before_its_sync_does_not_end_the_trust(seed: int) -> None:
+def test_a_batch_that_the_power_failure_has_torn_before_its_sync_does_not_end_the_trust(seed: int) -> None:
     disk = FakeFileSystem()
     _, log = running(disk)
     append(log, b"not acknowledged")
     disk.overwrite(LOG, disk.contents()[LOG][:-5])
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     manager = opened(disk)
     assert (manager.killed_broker_epoch, manager.may_have_lost_power) == (7, True)
 
@@ -108,7 +108,7 @@ def test_a_torn_batch_ends_the_trust_if_the_checkpoint_knows_it_as_synced() -> N
     manager, _ = running(disk)
     run_in_line(manager.checkpoint())
     disk.overwrite(LOG, disk.contents()[LOG][:-5])
-    assert epoch_after_power_cut(disk, 0) is None
+    assert epoch_after_power_failure(disk, 0) is None
 
 
 @pytest.mark.rules("19")
@@ -121,7 +121,7 @@ def test_one_log_without_syncs_clears_the_flag_for_the_rest_of_the_run(seed: int
     log.update_config(SYNCED)
     if seed % 2:
         run_in_line(manager.note_registered(BrokerEpoch(8)))
-    assert epoch_after_power_cut(disk, seed) is None
+    assert epoch_after_power_failure(disk, seed) is None
 
 
 @pytest.mark.rules("19")
@@ -131,10 +131,10 @@ def test_a_run_has_no_flag_if_it_inherits_unsynced_records() -> None:
     disk.crash()
     run_in_line(opened(disk).note_registered(BrokerEpoch(8)))
     disk.write_back()
-    assert epoch_after_power_cut(disk, 0) is None
+    assert epoch_after_power_failure(disk, 0) is None
     disk.crash()
     running(disk, 9)
-    assert epoch_after_power_cut(disk, 0) == 9
+    assert epoch_after_power_failure(disk, 0) == 9
 
 
 @pytest.mark.rules("19")
@@ -150,11 +150,11 @@ def test_a_log_goes_on_syncing_if_the_flag_cannot_be_cleared() -> None:
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_power_cut_does_not_bring_back_the_marker_that_a_failed_log_has_removed(seed: int) -> None:
+def test_a_power_failure_does_not_bring_back_the_marker_that_a_failed_log_has_removed(seed: int) -> None:
     disk = FakeFileSystem()
     _, log = running(disk)
     log.storage.fail("a test")
-    assert epoch_after_power_cut(disk, seed) is None
+    assert epoch_after_power_failure(disk, seed) is None
 
 
 @pytest.mark.rules("19", "40")
@@ -163,7 +163,7 @@ def test_a_copy_of_a_synced_folder_is_not_trusted() -> None:
     running(disk)
     copy = disk.copy()
     assert f"/data/{RUN_MARKER}" in copy.files
-    assert epoch_after_power_cut(copy, 0) is None
+    assert epoch_after_power_failure(copy, 0) is None
 
 
 def failed_sync(disk: ForgetfulDisk) -> int:

@@ -137,25 +137,25 @@ def test_a_foreign_segment_that_begins_earlier_is_noticed() -> None:
 @pytest.mark.rules("39")
 @pytest.mark.parametrize("stop", ["clean", "killed", "running"])
 @pytest.mark.parametrize(("interval", "count", "kept"), [(1, 1, 1), (1, 4, 4), (100, 4, 2), (4096, 4, 1)])
-def test_a_compacted_segment_that_is_cut_between_batches_keeps_what_its_index_confirms(
+def test_a_compacted_segment_that_is_truncated_between_batches_keeps_what_its_index_confirms(
     interval: int, count: int, kept: int, stop: str
 ) -> None:
     folder = Folder(interval)
     folder.write("abbcdefg")
     folder.compact()
     intact = folder.disk.contents()[FIRST]
-    cut, ends = intact[: ends_of(intact)[count - 1]], ends_of(intact)
-    folder.restart(lambda _: {FIRST: cut}, stop)
+    truncated, ends = intact[: ends_of(intact)[count - 1]], ends_of(intact)
+    folder.restart(lambda _: {FIRST: truncated}, stop)
     for _ in range(2):
         assert folder.disk.contents()[FIRST] == intact[: ends[kept - 1]]
         assert ranges(folder.log()) == [([1, 3, 4, 5][kept - 1], 8)]
-        assert set_aside(folder.disk) == [cut[ends[kept - 1] :]] * (kept < count)
+        assert set_aside(folder.disk) == [truncated[ends[kept - 1] :]] * (kept < count)
         folder.restart(lambda _: {}, "killed")
 
 
 @pytest.mark.rules("41")
 @pytest.mark.parametrize("interval", [1, 100, 4096])
-def test_an_old_version_that_ends_early_does_not_pass_for_a_cut_one(interval: int) -> None:
+def test_an_old_version_that_ends_early_does_not_pass_for_a_truncated_one(interval: int) -> None:
     folder = Folder(interval)
     folder.write("abc")
     folder.roll()
@@ -321,7 +321,7 @@ def test_an_old_summary_costs_no_segment_if_only_the_checkpoint_shows_its_age(is
 
 
 @pytest.mark.rules("40")
-def test_a_summary_that_a_power_cut_brings_back_after_a_swap_costs_no_segment() -> None:
+def test_a_summary_that_a_power_failure_brings_back_after_a_swap_costs_no_segment() -> None:
     """The disk may keep the new segment's name, and lose the removal of the old summary."""
     for changes in count():
         folder = Folder()

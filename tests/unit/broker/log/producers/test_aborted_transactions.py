@@ -158,7 +158,7 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     if how == "clean":
         log.close()
     elif how == "power cut":
-        disk.power_cut(random)
+        disk.power_failure(random)
     again = reopened(disk, clean=how == "clean", recovery_point=log.recovery_point)
     if how != "power cut":
         assert read_committed(again, 0) == expected
@@ -284,12 +284,12 @@ class TestManyEntries:
             markers.append(marker)
             found.add(segment, marker)
             if random.random() < 0.02:
-                cut = offset - random.randrange(60)
-                markers = [each for each in markers if each.offset < cut]
-                found.truncate_to(cut)
-                open_since = {each: since for each, since in open_since.items() if since < cut}
-                if segment >= cut:
-                    segment = max((each for each in indexes(disk) if each < cut), default=0)
+                new_end = offset - random.randrange(60)
+                markers = [each for each in markers if each.offset < new_end]
+                found.truncate_to(new_end)
+                open_since = {each: since for each, since in open_since.items() if since < new_end}
+                if segment >= new_end:
+                    segment = max((each for each in indexes(disk) if each < new_end), default=0)
         assert len(found) == len(markers)
         for _ in range(300):
             start = random.randrange(offset)

@@ -90,23 +90,23 @@ def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: p
     log = new_log(FakeFileSystem(), LogConfig())
     for number in range(12_000):
         append(log, producer_id=1, base_sequence=number)
-    assert headers_read_by_cut(log, 11_999, monkeypatch) < 5_000
+    assert headers_read_by_truncation(log, 11_999, monkeypatch) < 5_000
     assert append(log, producer_id=1, base_sequence=11_998).duplicate
 
 
 @pytest.mark.parametrize("part", [0.9, 0.5, 0.2, 0.05])
-def test_a_long_truncation_reads_no_more_headers_than_it_cuts_off(part: float, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_long_truncation_reads_no_more_headers_than_it_removes(part: float, monkeypatch: pytest.MonkeyPatch) -> None:
     """A leader that is cut off from the others accepts batches with acks=1 until it learns that it was deposed."""
     log = new_log(FakeFileSystem(), LARGE)
     while log.size_bytes < 100 * DISTANCE:
         append(log, b"v", producer_id=1, base_sequence=log.log_end_offset)
-    cut_off = int(log.log_end_offset * part)
-    end = log.log_end_offset - cut_off
-    assert headers_read_by_cut(log, end, monkeypatch) < cut_off
+    truncated_count = int(log.log_end_offset * part)
+    end = log.log_end_offset - truncated_count
+    assert headers_read_by_truncation(log, end, monkeypatch) < truncated_count
     assert append(log, b"v", producer_id=1, base_sequence=end - 1).duplicate
 
 
-def headers_read_by_cut(log: PartitionLog, offset: int, monkeypatch: pytest.MonkeyPatch) -> int:
+def headers_read_by_truncation(log: PartitionLog, offset: int, monkeypatch: pytest.MonkeyPatch) -> int:
     """Truncates the log to `offset`, and returns how many headers were read."""
     headers, parsed = Segment.headers, []
 
@@ -171,7 +171,7 @@ def test_the_snapshot_of_a_clean_stop_is_on_the_disk_though_another_was_there() 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("config", [SMALL, LARGE], ids=["small segments", "large"])
 @pytest.mark.parametrize("seed", range(40))
-def test_producers_are_known_wherever_the_log_is_cut(
+def test_producers_are_known_wherever_the_log_is_truncated(
     seed: int, config: LogConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Rule 17, compared with the batches themselves."""
@@ -197,7 +197,7 @@ def test_producers_are_known_wherever_the_log_is_cut(
             log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)
         else:
             recovery_point = log.recovery_point
-            disk.power_cut(random)
+            disk.power_failure(random)
             log = reopened(disk, config, recovery_point=recovery_point)
         assert known(log.producers.states) == known(from_batches(log))
 

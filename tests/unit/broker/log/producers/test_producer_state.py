@@ -337,7 +337,7 @@ def test_retention_forgets_no_producer() -> None:
 
 
 @pytest.mark.rules("17")
-def test_a_producer_whose_batches_were_all_cut_off_begins_at_zero() -> None:
+def test_a_producer_whose_batches_were_all_truncated_begins_at_zero() -> None:
     log = new_log(FakeFileSystem())
     for number in range(20):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10)

@@ -28,7 +28,7 @@ def decided(
 def test_the_batches_win_over_the_checkpoint(checkpoint: Pairs | None) -> None:
     verdict = decided([(0, 5), (4, 2), (4, 3)], checkpoint)
     assert (verdict.cache.entries, verdict.is_rebuilt) == (((0, 0), (4, 5)), True)
-    assert (list(verdict.restamped), verdict.cut, verdict.doubt_from) == ([], None, None)
+    assert (list(verdict.restamped), verdict.truncate_at, verdict.doubt_from) == ([], None, None)
 
 
 def test_one_batch_wins_where_the_checkpoint_only_moves_the_start_of_an_epoch() -> None:
@@ -55,18 +55,18 @@ def test_a_last_batch_in_doubt_gets_the_lower_epoch_unless_the_folder_knows_the_
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("checkpoint", [[(1, 0), (2, 4)], [(1, 0)]], ids=["new checkpoint", "old checkpoint"])
 @pytest.mark.parametrize("latest", [None, (2, 4)])
-def test_old_batches_that_a_power_cut_has_mixed_with_new_ones_end_the_log(
+def test_old_batches_that_a_power_failure_has_mixed_with_new_ones_end_the_log(
     checkpoint: Pairs, latest: tuple[int, int] | None
 ) -> None:
     """The log was truncated to 4, and epoch 2 has written from there on."""
     verdict = decided([(1, 4), (1, 1), (2, 3)], checkpoint, latest, unsynced_from=2)
-    assert verdict.cut is not None and verdict.cut.base_offset == (4 if len(checkpoint) == 2 else 5)
+    assert verdict.truncate_at is not None and verdict.truncate_at.base_offset == (4 if len(checkpoint) == 2 else 5)
 
 
 @pytest.mark.rules("40")
 def test_unsynced_batches_win_if_the_folder_knows_their_epoch() -> None:
     verdict = decided([(0, 9)], [(1, 0)], latest=(0, 0), unsynced_from=0)
-    assert (verdict.cache.entries, verdict.cut) == (((0, 0),), None)
+    assert (verdict.cache.entries, verdict.truncate_at) == (((0, 0),), None)
 
 
 @pytest.mark.rules("39")

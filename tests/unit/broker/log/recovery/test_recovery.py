@@ -86,7 +86,7 @@ def test_kill_at_every_byte_leaves_a_prefix() -> None:
 @pytest.mark.job("long", keep=10)
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(60))
-def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
+def test_a_power_failure_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None:
     random = Random(seed)
     intact, _ = _expected()
     disk = FakeFileSystem()
@@ -106,14 +106,14 @@ def test_a_power_cut_leaves_a_prefix_and_all_that_was_flushed(seed: int) -> None
             producer_id=3,
             base_sequence=_sequence(number),
         )
-    disk.power_cut(random)
+    disk.power_failure(random)
     again = reopened(disk, recovery_point=flushed)
     assert again.log_end_offset >= flushed
     _check_prefix(again, intact)
 
 
 @pytest.mark.rules("18")
-def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_off() -> None:
+def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_truncated() -> None:
     log = new_log(FakeFileSystem())
     _fill(log, 10)
     log.unsynced.flush_now(log.log_end_offset)
@@ -130,21 +130,21 @@ def test_a_recovery_point_is_lowered_on_the_disk_before_flushed_records_are_cut_
 @pytest.mark.job("long", keep=10)
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(20))
-def test_a_power_cut_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
+def test_a_power_failure_brings_nothing_back_of_a_log_that_started_over(seed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     _fill(log, 10)
     log.unsynced.flush_now(log.log_end_offset)
     disk.sync_folder("/data")
     log.truncate_fully_and_start_at(Offset(100))
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     assert reopened(disk).log_end_offset in (0, 100)
 
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("seed", range(40))
 @pytest.mark.parametrize("flushed", [0, 3, 12])
-def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flushed: int) -> None:
+def test_a_power_failure_may_take_an_epoch_but_none_that_was_flushed(seed: int, flushed: int) -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     disk.sync_folder("/data")
@@ -155,7 +155,7 @@ def test_a_power_cut_may_take_an_epoch_but_none_that_was_flushed(seed: int, flus
             log.unsynced.flush_now(log.log_end_offset)
     assert log.segment_count >= 3
     intact = content(log)
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     again = reopened(disk, recovery_point=flushed)
     assert again.log_end_offset >= flushed
     _check_prefix(again, intact)
@@ -548,7 +548,7 @@ def test_a_checkpoint_that_cannot_be_overwritten_is_replaced() -> None:
     assert bytes(disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data) == b"0\n2\n1 0\n2 1\n"
 
 
-def test_a_truncation_cut_short_by_a_crash_is_completed() -> None:
+def test_a_truncation_interrupted_by_a_crash_is_completed() -> None:
     # The epoch checkpoint is older than the log: the end of the log contradicts it, and is truncated.
     disk = FakeFileSystem()
     log = new_log(disk)

@@ -25,7 +25,7 @@ from klamm.broker.log.integrity.start_table import (
     decide,
 )
 
-TRUST, REBUILD, REPAIR, CUT, SET_ASIDE = Verdict
+TRUST, REBUILD, REPAIR, TRUNCATE, SET_ASIDE = Verdict
 
 ROWS: dict[str, tuple[Facts, Verdict]] = {
     "another partition's folder": (FolderFacts(names_other_partition=True), SET_ASIDE),
@@ -38,7 +38,7 @@ ROWS: dict[str, tuple[Facts, Verdict]] = {
     "a segment that the log has rolled": (SegmentFacts(summary=Summary.NONE, place=Place.IMPOSSIBLE), REBUILD),
     "it contradicts its summary": (SegmentFacts(summary=Summary.CURRENT, content=Content.OTHER), SET_ASIDE),
     "it contradicts an old summary": (SegmentFacts(summary=Summary.OLD, content=Content.OTHER), REBUILD),
-    "a short compacted segment": (SegmentFacts(summary=Summary.CURRENT, content=Content.ENDS_EARLY), CUT),
+    "a short compacted segment": (SegmentFacts(summary=Summary.CURRENT, content=Content.ENDS_EARLY), TRUNCATE),
     "a matching segment": (SegmentFacts(summary=Summary.CURRENT, content=Content.SAME, is_synced=True), TRUST),
     "a matching segment that was not synced": (SegmentFacts(summary=Summary.CURRENT, content=Content.SAME), REBUILD),
     "a summary from before a truncation": (FrontFacts(has_last_batch=False, kept_power=True), REBUILD),
@@ -46,11 +46,11 @@ ROWS: dict[str, tuple[Facts, Verdict]] = {
     "a front after a kill": (FrontFacts(has_last_batch=True, kept_power=True), TRUST),
     "a synced front after a power cut": (FrontFacts(has_last_batch=True, is_synced=True), TRUST),
     "any other front after a power cut": (FrontFacts(has_last_batch=True), REBUILD),
-    "a half-written batch": (DamageFacts(has_offsets=False, is_in_last_segment=True), CUT),
+    "a half-written batch": (DamageFacts(has_offsets=False, is_in_last_segment=True), TRUNCATE),
     "extra bytes in a synced segment": (DamageFacts(has_offsets=False), REPAIR),
-    "an end that nothing proves": (DamageFacts(is_last=True, is_end_known=False), CUT),
-    "a hole at the end": (DamageFacts(is_unsynced=True, is_last=True, committed_may_follow=True), CUT),
-    "a hole before uncommitted records": (DamageFacts(is_unsynced=True), CUT),
+    "an end that nothing proves": (DamageFacts(is_last=True, is_end_known=False), TRUNCATE),
+    "a hole at the end": (DamageFacts(is_unsynced=True, is_last=True, committed_may_follow=True), TRUNCATE),
+    "a hole before uncommitted records": (DamageFacts(is_unsynced=True), TRUNCATE),
     "a hole before committed records": (DamageFacts(is_unsynced=True, committed_may_follow=True), REPAIR),
     "a flipped bit after a power cut": (DamageFacts(is_unsynced=True, is_bit_flip=True), REPAIR),
     "segments from before a join": (LogFacts(state=State.CURRENT, is_compacted=True, has_overlap=True), SET_ASIDE),
@@ -112,7 +112,7 @@ def test_an_old_summary_never_costs_a_segment() -> None:
 
 
 @pytest.mark.rules("45")
-def test_a_log_is_never_cut_at_damage_that_committed_records_may_follow() -> None:
+def test_a_log_is_never_truncated_at_damage_that_committed_records_may_follow() -> None:
     for facts in every(DamageFacts):
         if facts.has_offsets and facts.committed_may_follow and not facts.is_last:
             assert decide(facts) is REPAIR

@@ -150,8 +150,8 @@ def test_summaries_leave_one_snapshot_behind() -> None:
     assert [path for path in disk.files if path.endswith(".snapshot")] == [f"{DIRECTORY}/{600:020}.snapshot"]
 
 
-@pytest.mark.mutant("front_trusted_after_power_cut")
-def test_a_hole_that_a_power_cut_has_left_below_the_summary_is_found() -> None:
+@pytest.mark.mutant("front_trusted_after_power_failure")
+def test_a_hole_that_a_power_failure_has_left_below_the_summary_is_found() -> None:
     disk = FakeFileSystem()
     summarized(disk)
     disk.crash()
@@ -162,7 +162,7 @@ def test_a_hole_that_a_power_cut_has_left_below_the_summary_is_found() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_power_cut_leaves_a_prefix_whatever_became_of_the_small_files(seed: int) -> None:
+def test_a_power_failure_leaves_a_prefix_whatever_became_of_the_small_files(seed: int) -> None:
     disk = CountingDisk()
     disk.sector_bytes = 512
     log = new_log(disk, CONFIG)
@@ -171,7 +171,7 @@ def test_a_power_cut_leaves_a_prefix_whatever_became_of_the_small_files(seed: in
     log.summaries.write_active_if_due(log.producers.states)
     fill(log, 25)
     written = content(log)
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     log = reopened(disk, CONFIG, recovery_point=FRONT_BATCHES)
     assert log.log_end_offset >= FRONT_BATCHES and written.startswith(content(log))
     copy = new_log(FakeFileSystem(), CONFIG)

@@ -58,18 +58,18 @@ def test_after_kill_9_the_epoch_of_the_process_is_known() -> None:
 @pytest.mark.job("long", keep=10)
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("seed", range(20))
-def test_after_a_power_cut_the_epoch_of_the_process_is_unknown(seed: int) -> None:
+def test_after_a_power_failure_the_epoch_of_the_process_is_unknown(seed: int) -> None:
     disk = FakeFileSystem()
     registered(disk)
-    disk.power_cut(Random(seed))
+    disk.power_failure(Random(seed))
     assert opened(disk).killed_broker_epoch is None
 
 
 @pytest.mark.rules("19")
-def test_a_power_cut_is_not_forgotten_by_a_start_that_does_not_register() -> None:
+def test_a_power_failure_is_not_forgotten_by_a_start_that_does_not_register() -> None:
     disk = FakeFileSystem()
     manager = registered(disk)
-    disk.power_cut(Random(1))
+    disk.power_failure(Random(1))
     opened(disk)
     disk.crash()
     assert opened(disk).killed_broker_epoch is None
@@ -121,7 +121,7 @@ def zeros_behind_it(disk: FakeFileSystem) -> None:
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
-def test_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callable[[FakeFileSystem], None]) -> None:
+def test_a_log_that_had_to_be_truncated_further_is_not_trusted(damage: Callable[[FakeFileSystem], None]) -> None:
     disk = FakeFileSystem()
     registered(disk)
     disk.crash()
@@ -131,7 +131,7 @@ def test_a_log_that_had_to_be_cut_further_is_not_trusted(damage: Callable[[FakeF
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("damage", [zeros_from_the_middle_on, flipped_in_the_last_batch, zeros_behind_it])
-def test_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[FakeFileSystem], None]) -> None:
+def test_a_truncated_log_is_not_trusted_by_a_later_start_either(damage: Callable[[FakeFileSystem], None]) -> None:
     """The broker had not registered in between, so the controllers do not know of the truncation."""
     disk = FakeFileSystem()
     registered(disk)
@@ -149,7 +149,7 @@ def test_a_cut_log_is_not_trusted_by_a_later_start_either(damage: Callable[[Fake
 @pytest.mark.rules("19")
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("clean", [False, True])
-def test_a_log_that_was_cut_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
+def test_a_log_that_was_truncated_by_a_start_that_was_killed_is_not_trusted(clean: bool) -> None:
     intact = FakeFileSystem()
     manager = registered(intact)
     if clean:

@@ -152,7 +152,7 @@ def test_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
         if harm == "bit":  # a power cut of the fake disk would shorten a file that was only overwritten
             disk.crash()
         else:
-            disk.power_cut(Random(steps))
+            disk.power_failure(Random(steps))
         again = _reopened(disk)
         assert before.items() <= _served(again).items() <= intact.items()
         _repair(again, peer)
@@ -437,7 +437,7 @@ def test_a_peer_with_the_same_history_corrects_where_an_epoch_begins() -> None:
     assert epochs_with(piece, EPOCHS) == ((1, 0), (2, 12), (3, 14))
 
 
-def test_offsets_that_a_peer_has_given_up_are_cut_to_the_range() -> None:
+def test_offsets_that_a_peer_has_given_up_are_trimmed_to_the_range() -> None:
     piece = checked_piece(filler(10, 30, 3), 12, 14, epochs=EPOCHS, peer=PeerLog(), is_log_start=False)
     assert offsets(piece.records) == [(12, 14)]
 

@@ -246,7 +246,7 @@ def test_a_start_forgets_nobody_before_it_knows_the_expiration_of_the_cluster(br
 
 @pytest.mark.rules("17")
 @pytest.mark.parametrize("seed", range(8))
-def test_a_power_cut_after_a_clean_stop_keeps_the_producers_of_deleted_segments(broker: Broker, seed: int) -> None:
+def test_a_power_failure_after_a_clean_stop_keeps_the_producers_of_deleted_segments(broker: Broker, seed: int) -> None:
     log = broker.log
     log.roll(broker.clock.wall_ms())
     log.advance_log_start_to(log.log_end_offset)
@@ -254,6 +254,6 @@ def test_a_power_cut_after_a_clean_stop_keeps_the_producers_of_deleted_segments(
     asyncio.run(log.flush())
     broker.clock.advance(1)
     asyncio.run(broker.manager.shutdown())
-    broker.disk.power_cut(Random(seed))
+    broker.disk.power_failure(Random(seed))
     broker.manager = broker._open()
     assert broker.producers == [1]

@@ -37,7 +37,7 @@ def add(log: PartitionLog, rolling: Rolling) -> None:
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("rolling", [Rolling.WHEN_PREPARED, Rolling.WHEN_SYNCED])
 @pytest.mark.parametrize("sync_ends", [False, True])
-def test_no_power_cut_leaves_the_second_segment_without_the_first(rolling: Rolling, sync_ends: bool) -> None:
+def test_no_power_failure_leaves_the_second_segment_without_the_first(rolling: Rolling, sync_ends: bool) -> None:
     async def test(seed: int) -> None:
         threads = HeldThreads()
         threads.is_holding = True
@@ -64,7 +64,7 @@ def test_no_power_cut_leaves_the_second_segment_without_the_first(rolling: Rolli
             add(log, rolling)
             assert log.segment_count == 2
         syncing.cancel()
-        disk.power_cut(Random(seed))
+        disk.power_failure(Random(seed))
         segments = [path for path in disk.files if path.endswith(".log")]
         assert first in segments or not (segments or sync_ends)
 
@@ -122,7 +122,7 @@ def test_a_gap_is_written_only_after_a_thread_has_synced_the_state_that_allows_i
         copy()
         assert disk.syncs == syncs + 1
         disk.write_back(but=[log.state.path])
-        disk.power_cut(Random(seed))
+        disk.power_failure(Random(seed))
         recovered = reopened(disk)
         assert (recovered.log_end_offset, recovered.state.cleaned_by) == (6, 6)
 

@@ -165,8 +165,8 @@ def test_a_replica_that_has_lost_its_folder_makes_way_for_a_new_one(
         world, old = replicas.world, replicas[2].log
         lose(replicas, FOLDER)
         if is_noticed:
-            world.cut(1, 2, break_streams=True)
-            world.cut(2, 3, break_streams=True)
+            world.break_link(1, 2, break_streams=True)
+            world.break_link(2, 3, break_streams=True)
             old.damage.examine(0)
         await replace(replicas)
         await world.until(lambda: old.closed, 5)

@@ -65,7 +65,7 @@ def test_without_an_intact_copy_consumers_get_an_error_until_the_operator_gives_
 @pytest.mark.rules("39")
 def test_nothing_is_given_up_while_a_replica_that_may_have_it_is_silent() -> None:
     async def test(replicas: Replicas) -> None:
-        replicas.world.cut(1, 2, break_streams=True)
+        replicas.world.break_link(1, 2, break_streams=True)
         replicas.damage(1, 3)
         await replicas.fetch(3)
         await asyncio.sleep(5)
@@ -115,7 +115,7 @@ def test_a_damaged_batch_that_no_follower_has_yet_goes_with_the_leadership() -> 
 
 def test_a_follower_that_needs_what_its_leader_lacks_waits_for_the_repair() -> None:
     async def test(replicas: Replicas) -> None:
-        replicas.world.cut(1, 3, break_streams=True)
+        replicas.world.break_link(1, 3, break_streams=True)
         await replicas.world.until(lambda: replicas[1].leader is not None)
         await replicas.produce()
         await replicas.world.until(lambda: replicas[1].high_watermark == COUNT + 1)
@@ -171,7 +171,7 @@ def test_a_batch_that_was_never_committed_does_not_repair_a_whole_epoch(has_head
 
     async def test(replicas: Replicas) -> None:
         world = replicas.world
-        world.cut(1, 2, break_streams=True)
+        world.break_link(1, 2, break_streams=True)
         assert await replicas.produce(acks=1) is ErrorCode.NONE
         never_committed = bytes(replicas.file(1)[COUNT * SIZE :])
         await world.brokers[BrokerId(1)].kill()
@@ -200,7 +200,7 @@ def test_a_log_that_is_repaired_without_a_leader_is_compared_again(hit: int) -> 
         replicas.file(hit)[(COUNT - 1) * SIZE : COUNT * SIZE] = bytes(SIZE)
         del brokers[hit - 1].disk.files[f"/broker-{hit}/t-0/leader-epoch-checkpoint"]
         await world.until(lambda: world.partition("t", 0).leader is None)
-        world.cut(2, 3, break_streams=True)  # so that the logs are described before the repair
+        world.break_link(2, 3, break_streams=True)  # so that the logs are described before the repair
         for broker in brokers:
             await broker.start()
         await asyncio.sleep(3)

@@ -15,7 +15,7 @@ from klamm.broker.replication.rules.follower import (
     StartOverAt,
     StopFollowing,
     TruncateTo,
-    guard_cut,
+    guard_truncation,
     is_earlier_topic,
     judge_log_start,
 )
@@ -37,13 +37,13 @@ class Log(NamedTuple):
 LOG = Log()
 
 
-def cut(offset: int, *, start: int = 10, explained: int = 10, gap_end: int = 0, **standing: Any) -> Action:
+def truncate(offset: int, *, start: int = 10, explained: int = 10, gap_end: int = 0, **standing: Any) -> Action:
     """The leader's log diverges at `offset` from a log of 10 to 99, of which those below 80 are committed."""
     diverging = (LeaderEpoch(1), Offset(offset))
     response = LeaderResponse(LeaderEpoch(5), Offset(100), ErrorCode.NONE, Offset(0), Offset(start), diverging, False)
     action = TruncateTo(Offset(offset)) if offset >= 10 else StartOverAt(Offset(offset))
     explanation = Explanation(Offset(explained), 0, Offset(gap_end))
-    return guard_cut(action, LOG, response, explanation, Standing(high_watermark=Offset(80), **standing))
+    return guard_truncation(action, LOG, response, explanation, Standing(high_watermark=Offset(80), **standing))
 
 
 def behind(explained: int, due_ms: int = 0, log: Log = LOG, **standing: Any) -> Action:
@@ -51,7 +51,7 @@ def behind(explained: int, due_ms: int = 0, log: Log = LOG, **standing: Any) -> 
     error = ErrorCode.OFFSET_OUT_OF_RANGE
     response = LeaderResponse(LeaderEpoch(5), log.log_end_offset, error, Offset(600), Offset(500), None, False)
     known = Standing(high_watermark=log.log_end_offset, now_ms=NOW_MS, **standing)
-    return guard_cut(StartOverAt(Offset(500)), log, response, Explanation(Offset(explained), due_ms), known)
+    return guard_truncation(StartOverAt(Offset(500)), log, response, Explanation(Offset(explained), due_ms), known)
 
 
 def stop(objection: Objection, first: int, end: int = 100) -> StopFollowing:
@@ -64,49 +64,51 @@ def copy(first: int, *, is_overruled: bool) -> SetAsideFirst:
 
 @pytest.mark.rules("36")
 @pytest.mark.parametrize("offset", [80, 90, 100])
-def test_an_ordinary_failover_cuts_what_is_not_committed_at_once(offset: int) -> None:
-    assert cut(offset) == TruncateTo(Offset(offset))
+def test_an_ordinary_failover_truncates_what_is_not_committed_at_once(offset: int) -> None:
+    assert truncate(offset) == TruncateTo(Offset(offset))
 
 
 @pytest.mark.rules("36")
 @pytest.mark.parametrize(("offset", "first"), [(79, 79), (10, 10), (0, 10)])
-def test_nothing_below_the_high_watermark_is_cut(offset: int, first: int) -> None:
-    assert cut(offset, start=0) == stop(Objection.COMMITTED, first)
+def test_nothing_below_the_high_watermark_is_truncated(offset: int, first: int) -> None:
+    assert truncate(offset, start=0) == stop(Objection.COMMITTED, first)
 
 
 @pytest.mark.rules("36")
 def test_a_replica_that_was_not_compared_asks_first_and_then_keeps_a_copy() -> None:
-    assert cut(90, must_keep=True) == stop(Objection.UNCOMPARED, 90)
-    assert cut(100, must_keep=True) == TruncateTo(Offset(100))  # only an epoch without records
-    assert cut(90, was_disputed=True) == copy(90, is_overruled=False)
-    assert cut(90, was_disputed=True, set_aside=range(90, 100)) == TruncateTo(Offset(90))
+    assert truncate(90, must_keep=True) == stop(Objection.UNCOMPARED, 90)
+    assert truncate(100, must_keep=True) == TruncateTo(Offset(100))  # only an epoch without records
+    assert truncate(90, was_disputed=True) == copy(90, is_overruled=False)
+    assert truncate(90, was_disputed=True, set_aside=range(90, 100)) == TruncateTo(Offset(90))
 
 
 @pytest.mark.rules("36")
 @pytest.mark.parametrize("offset", [50, 90], ids=["committed", "the high watermark may be old"])
 def test_an_unclean_election_overrules_once_the_records_are_set_aside(offset: int) -> None:
-    assert cut(offset, is_overruled=True, must_keep=True) == copy(offset, is_overruled=True)
-    assert cut(offset, is_overruled=True, set_aside=range(offset + 1, 100)) == copy(offset, is_overruled=True)
-    assert cut(offset, is_overruled=True, set_aside=range(offset, 99)) == copy(offset, is_overruled=True)
-    assert cut(offset, is_overruled=True, set_aside=range(offset, 100)) == TruncateTo(Offset(offset))
+    assert truncate(offset, is_overruled=True, must_keep=True) == copy(offset, is_overruled=True)
+    assert truncate(offset, is_overruled=True, set_aside=range(offset + 1, 100)) == copy(offset, is_overruled=True)
+    assert truncate(offset, is_overruled=True, set_aside=range(offset, 99)) == copy(offset, is_overruled=True)
+    assert truncate(offset, is_overruled=True, set_aside=range(offset, 100)) == TruncateTo(Offset(offset))
 
 
 def test_a_log_that_is_copied_again_is_set_aside_whole() -> None:
-    assert cut(50, is_overruled=True, starts_over=True) == copy(10, is_overruled=True)
-    assert cut(90, starts_over=True) == copy(10, is_overruled=False)
+    assert truncate(50, is_overruled=True, starts_over=True) == copy(10, is_overruled=True)
+    assert truncate(90, starts_over=True) == copy(10, is_overruled=False)
 
 
 @pytest.mark.rules("36")
 def test_records_that_compaction_has_removed_on_the_leader_are_no_conflict() -> None:
-    assert cut(50, gap_end=80) == TruncateTo(Offset(50))
-    assert cut(50, gap_end=70) == stop(Objection.COMMITTED, 70)
-    assert cut(50, first_batch_offset=lambda _: 80) == TruncateTo(Offset(50))  # nor are offsets without records here
+    assert truncate(50, gap_end=80) == TruncateTo(Offset(50))
+    assert truncate(50, gap_end=70) == stop(Objection.COMMITTED, 70)
+    assert truncate(50, first_batch_offset=lambda _: 80) == TruncateTo(
+        Offset(50)
+    )  # nor are offsets without records here
 
 
 @pytest.mark.rules("36")
 def test_a_truncation_at_the_leaders_log_start_needs_that_explained() -> None:
-    assert cut(90, start=90, explained=90) == TruncateTo(Offset(90))
-    assert cut(90, start=90, explained=10) == stop(Objection.LOG_START, 10, 90)
+    assert truncate(90, start=90, explained=90) == TruncateTo(Offset(90))
+    assert truncate(90, start=90, explained=10) == stop(Objection.LOG_START, 10, 90)
 
 
 @pytest.mark.rules("36")

@@ -45,10 +45,10 @@ class Leader:
     def appended(self, end: int) -> list[object]:
         return list(self.state.appended(Offset(end), self.now))
 
-    def tick(self, after_ms: int = 500, *, cut: tuple[int, ...] = ()) -> list[object]:
-        """Lets time pass. The probes of the brokers in `cut` have failed since this leader began."""
+    def tick(self, after_ms: int = 500, *, broken: tuple[int, ...] = ()) -> list[object]:
+        """Lets time pass. The probes of the brokers in `broken` have failed since this leader began."""
         self.now += after_ms
-        return list(self.state.ticked(self.now, {BrokerId(number): BEGAN_MS for number in cut}))
+        return list(self.state.ticked(self.now, {BrokerId(number): BEGAN_MS for number in broken}))
 
     def response(self, error: ErrorCode, isr: tuple[int, ...] = (), partition_epoch: int = 8) -> list[object]:
         proposal = self.state.isr.pending
@@ -504,18 +504,18 @@ def _waiting_for(*followers: int, min_isr: int = 2, isr: tuple[int, ...] = (1, 2
 
 
 @pytest.mark.rules("33")
-def test_a_follower_behind_a_cut_link_leaves_the_isr_early() -> None:
+def test_a_follower_behind_a_broken_link_leaves_the_isr_early() -> None:
     leader = _waiting_for(3)
-    assert proposed(leader.tick(1_500, cut=(3,))) == []
+    assert proposed(leader.tick(1_500, broken=(3,))) == []
     assert proposed(leader.tick(1_000)) == []
-    assert proposed(leader.tick(cut=(3,))) == [{1, 2}]
+    assert proposed(leader.tick(broken=(3,))) == [{1, 2}]
     assert advanced(leader.response(ErrorCode.NONE, (1, 2))) == [110]
 
 
 @pytest.mark.rules("33", "38")
 @pytest.mark.mutant("isolated_leader_drops_a_successor")
 @pytest.mark.parametrize(
-    ("late", "cut", "min_isr", "isr"),
+    ("late", "broken", "min_isr", "isr"),
     [
         pytest.param((2, 3), (3,), 2, (1, 2, 3), id="the other follower is late too"),
         pytest.param((2, 3), (2, 3), 1, (1, 2, 3), id="the leader is isolated"),
@@ -525,15 +525,15 @@ def test_a_follower_behind_a_cut_link_leaves_the_isr_early() -> None:
         pytest.param((), (3,), 2, (1, 2, 3), id="no record waits"),
     ],
 )
-def test_a_cut_follower_keeps_its_lag_time_if_its_removal_would_not_help(
-    late: tuple[int, ...], cut: tuple[int, ...], min_isr: int, isr: tuple[int, ...]
+def test_an_unreachable_follower_keeps_its_lag_time_if_its_removal_would_not_help(
+    late: tuple[int, ...], broken: tuple[int, ...], min_isr: int, isr: tuple[int, ...]
 ) -> None:
     leader = _waiting_for(*late, min_isr=min_isr, isr=isr)
-    assert proposed(leader.tick(LAG_MS - 1, cut=cut)) == []
+    assert proposed(leader.tick(LAG_MS - 1, broken=broken)) == []
 
 
 @pytest.mark.rules("30")
-def test_a_broker_and_its_worker_are_too_few_to_drop_a_cut_follower() -> None:
+def test_a_broker_and_its_worker_are_too_few_to_drop_an_unreachable_follower() -> None:
     leader = _waiting_for(3, min_isr=1)
     members = [BrokerId(number) for number in (1, 2, 3)]
     leader.state.metadata_changed(
@@ -544,20 +544,20 @@ def test_a_broker_and_its_worker_are_too_few_to_drop_a_cut_follower() -> None:
         now_ms=leader.now,
         workers={BrokerId(2): BrokerId(1)},
     )
-    assert proposed(leader.tick(LAG_MS - 1, cut=(3,))) == []
+    assert proposed(leader.tick(LAG_MS - 1, broken=(3,))) == []
 
 
 def test_a_follower_that_has_fetched_since_the_probes_began_to_fail_is_only_slow() -> None:
     leader = _waiting_for(3)
     leader.tick()
     leader.fetched(3, 101)
-    assert proposed(leader.tick(5_000, cut=(3,))) == []
+    assert proposed(leader.tick(5_000, broken=(3,))) == []
 
 
 def test_a_follower_that_keeps_fetching_is_neither_overdue_nor_dropped_early() -> None:
     leader = _waiting_for(3)
     for offset in range(101, 109):
-        assert proposed(leader.tick(cut=(3,))) == []
+        assert proposed(leader.tick(broken=(3,))) == []
         assert leader.state.overdue_followers(leader.now) == []
         leader.fetched(3, offset)
     leader.tick(1_000)

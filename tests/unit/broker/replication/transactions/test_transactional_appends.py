@@ -347,7 +347,7 @@ def test_a_marker_is_answered_once_all_replicas_in_sync_have_it_and_so_is_a_repe
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0)).base_offset == 0
         for other in (2, 3):
-            cluster.cut(1, other, break_streams=False)
+            cluster.break_link(1, other, break_streams=False)
         first, again = cluster.mark(1), cluster.mark(1)
         assert cluster.replica(1).log.log_end_offset == 2
         await asyncio.sleep(0.1)
@@ -441,7 +441,7 @@ def test_a_repeated_marker_of_protocol_1_waits_for_the_replicas_like_the_first()
     async def test(cluster: TransactionalReplicas) -> None:
         assert (await cluster.send(1, 0, transaction=V1)).base_offset == 0
         for other in (2, 3):
-            cluster.cut(1, other, break_streams=False)
+            cluster.break_link(1, other, break_streams=False)
         lost = cluster.mark(1, epoch=0, version=1, decision=10, timeout_ms=50)
         assert await lost is ErrorCode.REQUEST_TIMED_OUT
         repeated = cluster.mark(1, epoch=0, version=1, decision=10)
@@ -497,7 +497,7 @@ def test_a_marker_that_cannot_be_written_says_so_at_once() -> None:
         fenced = cluster.mark(1, epoch=2, coordinator_epoch=4)
         assert fenced.done() and await fenced is ErrorCode.TRANSACTION_COORDINATOR_FENCED
         for other in (2, 3):
-            cluster.cut(1, other, break_streams=False)
+            cluster.break_link(1, other, break_streams=False)
         assert await cluster.mark(1, epoch=2, coordinator_epoch=5) is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
         assert await cluster.mark(1, epoch=3, coordinator_epoch=5) is ErrorCode.NOT_ENOUGH_REPLICAS
         cluster.reconnect_all()

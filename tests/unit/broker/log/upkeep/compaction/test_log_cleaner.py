@@ -651,7 +651,7 @@ def test_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(power: bool
         else:
             done = True
         if power:
-            copy.power_cut(Random(steps + seed))
+            copy.power_failure(Random(steps + seed))
         again = CleanedDisk(copy, clock=clock) if power else disk.restarted()
         assert table(again.log) == expected, f"step {steps}"
         assert not again.log.state.is_in_doubt, f"step {steps} looks like old files that were put back"

@@ -285,7 +285,7 @@ def test_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) 
         except Killed:
             pass
         if power:
-            copy.power_cut(Random(steps))
+            copy.power_failure(Random(steps))
         model.check((CleanedDisk(copy, config=SMALL, clock=original.clock) if power else disk.restarted()).log, 300)
         steps += 1
     assert steps > 30

@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 from aiokafka import AIOKafkaConsumer, TopicPartition
-from klamm.broker.detection import cut_off
+from klamm.broker.detection import isolation
 from klamm.client import AsyncAdmin, AsyncProducer, NewTopic
 from simulator.worlds.cluster import ClusterWorld, Node, simulate
 
 
-def read_across_a_cut(*, of_controllers: bool) -> bool:
+def read_across_a_break(*, of_controllers: bool) -> bool:
     """Cuts off the leader, or all controllers. Returns whether the leader then calls itself cut off."""
 
     async def client(world: ClusterWorld, apart: list[Node]) -> None:
@@ -24,8 +24,8 @@ def read_across_a_cut(*, of_controllers: bool) -> bool:
             assert (await consumer.getone()).value == b"before"
             for one in apart:
                 for other in (node for node in world.nodes if node is not one):
-                    world.network.cut(one.host, other.host)
-                    world.network.cut(other.host, one.host)
+                    world.network.break_link(one.host, other.host)
+                    world.network.break_link(other.host, one.host)
             waiting = asyncio.ensure_future(consumer.getone())
             await asyncio.sleep(25)
             await producer.send_and_wait("t", b"after")
@@ -41,23 +41,23 @@ def read_across_a_cut(*, of_controllers: bool) -> bool:
         await world.until(task.done, "the client ends")
         task.result()
         assert leader.server is not None and not world.failures
-        return leader.server.components.cut_off.is_cut_off()
+        return leader.server.components.isolation.is_isolated()
 
     return simulate(1, main)
 
 
-def test_a_kafka_consumer_leaves_a_leader_that_is_cut_off() -> None:
-    assert read_across_a_cut(of_controllers=False)
+def test_a_kafka_consumer_leaves_a_leader_that_is_isolated() -> None:
+    assert read_across_a_break(of_controllers=False)
 
 
 def test_brokers_go_on_serving_without_controllers() -> None:
-    assert not read_across_a_cut(of_controllers=True)
+    assert not read_across_a_break(of_controllers=True)
 
 
 @pytest.mark.parametrize("machines_answer", [True, False])
 def test_the_last_broker_can_be_read(machines_answer: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     """If the other machines are silent, it seems to be cut off, and first gives its clients time to leave."""
-    monkeypatch.setattr(cut_off, "ALONE_S", 40.0)
+    monkeypatch.setattr(isolation, "ALONE_S", 40.0)
 
     async def client(world: ClusterWorld) -> None:
         async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
@@ -68,13 +68,13 @@ def test_the_last_broker_can_be_read(machines_answer: bool, monkeypatch: pytest.
         assert last.server is not None
         for other in (node for node in world.nodes if node is not last):
             if not machines_answer:
-                world.network.cut(last.host, other.host)
-                world.network.cut(other.host, last.host)
+                world.network.break_link(last.host, other.host)
+                world.network.break_link(other.host, last.host)
             other.kill()
         await asyncio.sleep(25)
-        assert last.server.components.cut_off.is_cut_off() is not machines_answer
+        assert last.server.components.isolation.is_isolated() is not machines_answer
         if not machines_answer:
-            await asyncio.sleep(cut_off.ALONE_S)
+            await asyncio.sleep(isolation.ALONE_S)
             assert last.server.not_ready() is not None
         servers = world.kafka_bootstrap_servers.split(",")[0]
         async with AIOKafkaConsumer(bootstrap_servers=servers, auto_offset_reset="earliest") as consumer:

@@ -40,12 +40,12 @@ def cluster_on(disk: LoopDisk, nodes: int, **options: object) -> Iterator[LocalC
         yield cluster
 
 
-def cut_power(cluster: LocalCluster, disk: LoopDisk) -> None:
+def fail_power(cluster: LocalCluster, disk: LoopDisk) -> None:
     """The nodes stand still first, so that none of them can react to the failure of the disk or of another node."""
     nodes = [*(node.name for node in cluster.layout.brokers), *(node.name for node in cluster.layout.registries)]
     for node in nodes:
         cluster.pause(node)
-    disk.cut_power()
+    disk.fail_power()
     for node in nodes:
         cluster.kill(node)
 
@@ -105,7 +105,7 @@ def work_until_power_fails(cluster: LocalCluster, disk: LoopDisk, output: Path) 
         wait_for(all_are_busy)
         wait_for(lambda: values_of(cluster, "reminders"))
         assert all_are_busy()
-        cut_power(cluster, disk)
+        fail_power(cluster, disk)
     finally:
         program.kill()
         program.wait()
@@ -147,7 +147,9 @@ def test_nothing_that_was_acknowledged_is_lost(request: pytest.FixtureRequest, t
         wait_for(lambda: set(values_of(cluster, "reminders")) >= set(range(acknowledged["delay"])))
 
 
-def test_the_same_cut_loses_records_if_the_brokers_do_not_sync(request: pytest.FixtureRequest, tmp_path: Path) -> None:
+def test_the_same_power_failure_loses_records_if_the_brokers_do_not_sync(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> None:
     if ran_with_own_mounts(request):
         return
     no_syncs = {"log.flush.interval.messages": 9223372036854775807}
@@ -171,7 +173,7 @@ def test_partitions_get_leaders_although_one_machine_stays_dead(request: pytest.
                 for partition in assignments:
                     producer.send("orders", b"%d" % number, partition=partition).get(WAIT_S)
 
-        cut_power(cluster, disk)
+        fail_power(cluster, disk)
         disk.reboot()
         with ThreadPoolExecutor() as threads:  # neither gets ready without the other's controller
             list(threads.map(cluster.start_node, (1, 2)))

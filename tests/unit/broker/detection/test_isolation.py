@@ -8,9 +8,9 @@ import pytest
 from harness.link_tables import ScriptedTable, broker
 from harness.metadata_cluster import cluster_of
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.detection import cut_off
+from klamm.broker.detection import isolation
 from klamm.broker.detection.contact import ASKED_MAX, Contact, brokers_to_ask, contact_of
-from klamm.broker.detection.cut_off import CutOffWatch
+from klamm.broker.detection.isolation import IsolationWatch
 from klamm.cluster.image import MetadataImage
 from klamm.node.links.link import Size
 
@@ -45,7 +45,7 @@ def image_with(count: int) -> MetadataImage:
         ([UNREACHABLE, UNREACHABLE], Contact.ALONE),
     ],
 )
-def test_the_others_know_whether_it_is_cut_off(others: list[str], contact: Contact) -> None:
+def test_the_others_know_whether_it_is_isolated(others: list[str], contact: Contact) -> None:
     states = dict(enumerate(others, start=2))
     script = ScriptedTable(states)
 
@@ -90,35 +90,35 @@ class Heartbeats:
     session_timeout_ms: int = 0
 
 
-def test_it_is_cut_off_only_while_it_has_no_controller_contact(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_it_is_isolated_only_while_it_has_no_controller_contact(monkeypatch: pytest.MonkeyPatch) -> None:
     contact = Mock(return_value=Contact.ALONE)
-    monkeypatch.setattr(cut_off, "contact_of", contact)
+    monkeypatch.setattr(isolation, "contact_of", contact)
     script = ScriptedTable(is_regular=False)
     heartbeats = Heartbeats()
     image = image_with(3)
     clock = Mock(monotonic_ms=lambda: script.now_ms)
-    watch = CutOffWatch(script.table, heartbeats, lambda: image, clock, setup_timeout_ms=5_000)
+    watch = IsolationWatch(script.table, heartbeats, lambda: image, clock, setup_timeout_ms=5_000)
     refusals: list[bool] = []
-    settled_s = cut_off.CONFIRMATION_S + 2 * cut_off.LOOK_S
+    settled_s = isolation.CONFIRMATION_S + 2 * isolation.LOOK_S
 
     async def main(_: VirtualLoop) -> None:
         task = asyncio.create_task(watch.run(lambda: refusals.append(watch.refuses_clients())))
-        heartbeats.silent_s = cut_off.SILENT_S_MAX - 1
+        heartbeats.silent_s = isolation.SILENT_S_MAX - 1
         await asyncio.sleep(settled_s)
-        assert not watch.is_cut_off()
+        assert not watch.is_isolated()
         assert script.table.wait_ms(script.link(2), script.now_ms) == 0, "it asks the others in good time"
-        heartbeats.silent_s = cut_off.SILENT_S_MAX + 1
-        await asyncio.sleep(cut_off.CONFIRMATION_S / 2)
-        assert not watch.is_cut_off()
+        heartbeats.silent_s = isolation.SILENT_S_MAX + 1
+        await asyncio.sleep(isolation.CONFIRMATION_S / 2)
+        assert not watch.is_isolated()
         await asyncio.sleep(settled_s)
         assert watch.refuses_clients()
-        await asyncio.sleep(cut_off.ALONE_S)
-        assert (watch.is_cut_off(), watch.refuses_clients()) == (True, False)
+        await asyncio.sleep(isolation.ALONE_S)
+        assert (watch.is_isolated(), watch.refuses_clients()) == (True, False)
         contact.return_value = Contact.LEFT_OUT
         await asyncio.sleep(settled_s)
         assert watch.refuses_clients()
         heartbeats.silent_s = 0.0
-        assert not watch.is_cut_off()
+        assert not watch.is_isolated()
         await asyncio.sleep(settled_s)
         assert refusals == [True, False, True, False]
         task.cancel()

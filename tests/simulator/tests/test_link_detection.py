@@ -52,19 +52,19 @@ def state_of(world: ClusterWorld) -> PartitionImage:
     return image_of(world).topics["t"].partitions[0]
 
 
-def cut(world: ClusterWorld, pairs: Iterable[tuple[Node, Node]]) -> None:
+def break_links(world: ClusterWorld, pairs: Iterable[tuple[Node, Node]]) -> None:
     for one, other in pairs:
-        world.network.cut(one.host, other.host)
-        world.network.cut(other.host, one.host)
+        world.network.break_link(one.host, other.host)
+        world.network.break_link(other.host, one.host)
 
 
-def cut_leader_from(world: ClusterWorld, *broker_ids: int) -> None:
-    cut(world, [(world.brokers[1], world.brokers[broker_id]) for broker_id in broker_ids])
+def separate_leader_from(world: ClusterWorld, *broker_ids: int) -> None:
+    break_links(world, [(world.brokers[1], world.brokers[broker_id]) for broker_id in broker_ids])
 
 
-def has_cut_links(world: ClusterWorld) -> bool:
+def has_broken_links(world: ClusterWorld) -> bool:
     tables = (broker.server.components.links for broker in world.brokers.values() if broker.server is not None)
-    return any(link.state is LinkState.CUT for table in tables for link in table.links.values())
+    return any(link.state is LinkState.BROKEN for table in tables for link in table.links.values())
 
 
 async def write_s(world: ClusterWorld, producer: AsyncProducer, size_bytes: int = 10) -> float:
@@ -84,14 +84,14 @@ def probes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.usefixtures("probes")
-def test_a_follower_behind_a_cut_link_leaves_the_isr_early_and_returns() -> None:
+def test_a_follower_behind_a_broken_link_leaves_the_isr_early_and_returns() -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
         epoch = state_of(world).leader_epoch
-        cut_leader_from(world, 3)
+        separate_leader_from(world, 3)
         assert await write_s(world, producer) < LAG_TIME_S / 2
         assert (set(state_of(world).isr), state_of(world).leader_epoch) == ({1, 2}, epoch)
         world.network.reconnect()
-        await world.until(lambda: len(state_of(world).isr) == 3 and not has_cut_links(world), "it is in sync again")
+        await world.until(lambda: len(state_of(world).isr) == 3 and not has_broken_links(world), "it is in sync again")
 
     run(script)
 
@@ -104,7 +104,7 @@ def test_a_follower_leaves_the_isr_early_if_only_its_own_connections_are_blocked
         assert await write_s(world, producer) < LAG_TIME_S / 2
         assert (set(state_of(world).isr), state_of(world).leader_epoch) == ({1, 2}, epoch)
         world.network.reconnect()
-        await world.until(lambda: len(state_of(world).isr) == 3 and not has_cut_links(world), "it is in sync again")
+        await world.until(lambda: len(state_of(world).isr) == 3 and not has_broken_links(world), "it is in sync again")
 
     run(script)
 
@@ -123,7 +123,7 @@ def test_a_leader_whose_port_is_blocked_gives_way_before_it_drops_its_followers(
 
 def test_an_operator_who_sets_the_lag_time_gets_all_of_it() -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
-        cut_leader_from(world, 3)
+        separate_leader_from(world, 3)
         assert await write_s(world, producer) >= LAG_TIME_S
 
     run(script, brokers={"replica.lag.time.max.ms": str(1000 * LAG_TIME_S)})
@@ -133,7 +133,7 @@ def test_an_operator_who_sets_the_lag_time_gets_all_of_it() -> None:
 @pytest.mark.parametrize("is_idle", [False, True])
 def test_a_leader_that_loses_its_followers_gives_way_before_it_drops_them(is_idle: bool) -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
-        cut_leader_from(world, 2, 3)
+        separate_leader_from(world, 2, 3)
         if is_idle:
             await world.until(lambda: state_of(world).leader in (2, 3), "it gives way", LAG_TIME_S)
         assert await write_s(world, producer) < LAG_TIME_S
@@ -147,7 +147,7 @@ def test_rare_heartbeats_still_prove_that_the_leader_runs(monkeypatch: pytest.Mo
     monkeypatch.setattr(components, "link_targets", lambda *arguments, **_: local_targets(*arguments))
 
     async def script(world: ClusterWorld, _: AsyncProducer) -> None:
-        cut_leader_from(world, 2, 3)
+        separate_leader_from(world, 2, 3)
         await world.until(lambda: state_of(world).leader in (2, 3), "it gives way", 15)
 
     run(script, brokers={"broker.heartbeat.interval.ms": "4000"}, controllers={"broker.session.timeout.ms": "18000"})
@@ -166,13 +166,13 @@ def test_a_leader_that_loses_only_jumbo_frames_gives_way() -> None:
 
 def test_a_deposed_leader_stays_unreachable_while_other_links_return() -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
-        cut_leader_from(world, 2, 3)
+        separate_leader_from(world, 2, 3)
         await write_s(world, producer)
         controllers = list(world.controllers.values())
         (active,) = (node.server for node in controllers if node.server and node.server._controller.is_active)
         standby = next(node for node in controllers if node.server is not active)
         followers = [world.brokers[2], world.brokers[3]]
-        cut(world, [(follower, standby) for follower in followers])
+        break_links(world, [(follower, standby) for follower in followers])
         await asyncio.sleep(5)
         world.network.reconnect(
             way for follower in followers for way in [(follower.host, standby.host), (standby.host, follower.host)]
@@ -218,14 +218,14 @@ def test_a_broker_that_stalls_within_its_session_keeps_its_role(broker_id: int, 
 
 
 @pytest.mark.parametrize("gap_s", [0.0, 0.4, 1.5])
-def test_links_that_return_one_by_one_after_an_outage_are_not_cut(gap_s: float) -> None:
+def test_links_that_return_one_by_one_after_an_outage_are_not_broken(gap_s: float) -> None:
     """The links to the controllers return first, and bring the proof that every broker has been running."""
 
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:
         before = state_of(world)
         between_brokers = list(combinations(world.brokers.values(), 2))
         others = [pair for pair in combinations(world.nodes, 2) if pair not in between_brokers]
-        cut(world, [*others, *between_brokers])
+        break_links(world, [*others, *between_brokers])
         writing = asyncio.ensure_future(write_s(world, producer))
         await asyncio.sleep(4)
         for pairs in (others, between_brokers[:1], between_brokers[1:]):
@@ -233,7 +233,7 @@ def test_links_that_return_one_by_one_after_an_outage_are_not_cut(gap_s: float) 
                 way for one, other in pairs for way in [(one.host, other.host), (other.host, one.host)]
             )
             await asyncio.sleep(gap_s)
-            assert not has_cut_links(world)
+            assert not has_broken_links(world)
         await writing
         await asyncio.sleep(5)
         assert state_of(world) == before

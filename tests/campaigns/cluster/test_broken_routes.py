@@ -2,7 +2,15 @@
 
 import pytest
 
-from campaigns.cluster.cuts import both_directions, halves, inbound_cut, isolation, majority_ring, outbound_cut, union
+from campaigns.cluster.broken_routes import (
+    both_directions,
+    halves,
+    inbound_break,
+    isolation,
+    majority_ring,
+    outbound_break,
+    union,
+)
 from campaigns.cluster.hosts import Route
 
 HOSTS = ["a", "b", "c", "d", "e", "f", "g"]
@@ -18,12 +26,12 @@ def test_isolation_is_both_directions_and_concerns_nobody_else() -> None:
     assert routes == {Route("a", other) for other in HOSTS[1:]} | {Route(other, "a") for other in HOSTS[1:]}
 
 
-def test_inbound_and_outbound_cuts_are_the_two_halves_of_isolation() -> None:
-    assert senders_reaching("a", inbound_cut("a", HOSTS), HOSTS) == {"a"}
-    assert all(senders_reaching(other, inbound_cut("a", HOSTS), HOSTS) == set(HOSTS) for other in HOSTS[1:])
-    assert senders_reaching("a", outbound_cut("a", HOSTS), HOSTS) == set(HOSTS)
-    assert all("a" not in senders_reaching(other, outbound_cut("a", HOSTS), HOSTS) for other in HOSTS[1:])
-    assert inbound_cut("a", HOSTS) | outbound_cut("a", HOSTS) == isolation("a", HOSTS)
+def test_inbound_and_outbound_breaks_are_the_two_halves_of_isolation() -> None:
+    assert senders_reaching("a", inbound_break("a", HOSTS), HOSTS) == {"a"}
+    assert all(senders_reaching(other, inbound_break("a", HOSTS), HOSTS) == set(HOSTS) for other in HOSTS[1:])
+    assert senders_reaching("a", outbound_break("a", HOSTS), HOSTS) == set(HOSTS)
+    assert all("a" not in senders_reaching(other, outbound_break("a", HOSTS), HOSTS) for other in HOSTS[1:])
+    assert inbound_break("a", HOSTS) | outbound_break("a", HOSTS) == isolation("a", HOSTS)
 
 
 def test_halves_hear_themselves_alone() -> None:
@@ -47,8 +55,8 @@ def test_both_directions_leaves_a_host_its_way_to_itself() -> None:
     assert both_directions(["a"], ["a", "b"]) == {Route("a", "b"), Route("b", "a")}
 
 
-def test_what_one_fault_cut_stays_cut_when_another_heals() -> None:
-    cuts = {1: isolation("a", HOSTS), 2: outbound_cut("b", HOSTS)}
-    cuts[1] = frozenset()
-    assert union(cuts) == outbound_cut("b", HOSTS)
+def test_what_one_fault_broke_stays_broken_when_another_heals() -> None:
+    broken = {1: isolation("a", HOSTS), 2: outbound_break("b", HOSTS)}
+    broken[1] = frozenset()
+    assert union(broken) == outbound_break("b", HOSTS)
     assert union({}) == frozenset()

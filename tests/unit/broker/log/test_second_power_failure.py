@@ -23,19 +23,19 @@ def _flushed(disk: FakeFileSystem, *values: bytes) -> PartitionLog:
     return log
 
 
-def _after_power_cut(disk: FakeFileSystem, log: PartitionLog, random: Random) -> PartitionLog:
-    disk.power_cut(random)
+def _after_power_failure(disk: FakeFileSystem, log: PartitionLog, random: Random) -> PartitionLog:
+    disk.power_failure(random)
     return reopened(disk, recovery_point=log.recovery_point, log_start_offset=log.log_start_offset)
 
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("fails", [True, False])
-def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
+def test_a_record_that_recovery_truncated_does_not_come_back(fails: bool) -> None:
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
         log = _flushed(disk, b"first")
         append(log, b"second", epoch=2)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         if fails:
             disk.fail_next("pwrite", path_end=".log")
             with pytest.raises(KafkaStorageError):
@@ -43,23 +43,23 @@ def test_a_record_that_recovery_cut_off_does_not_come_back(fails: bool) -> None:
         else:
             append(log, b"another", epoch=3)
         known = content(log)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert known.startswith(content(log)), f"seed {seed}"
 
 
 @pytest.mark.job("slow")
-def test_what_recovery_cut_off_does_not_come_back_below_the_recovery_point() -> None:
+def test_what_recovery_truncated_does_not_come_back_below_the_recovery_point() -> None:
     """The next append begins a new segment, so that nothing is written to the one that was cut."""
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
         log = _flushed(disk, b"x" * 150)
         append(log, b"second", epoch=2)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         append(log, b"y" * 150, epoch=3)
         append(log, b"z" * 150, epoch=3)
         log.unsynced.flush_now(log.log_end_offset)
         known = content(log)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert content(log) == known, f"seed {seed}"
 
 
@@ -68,7 +68,7 @@ def _killed(disk: FakeFileSystem, log: PartitionLog) -> PartitionLog:
     return reopened(disk, recovery_point=log.recovery_point, log_start_offset=log.log_start_offset)
 
 
-def test_what_a_killed_process_cut_off_does_not_come_back() -> None:
+def test_what_a_killed_process_truncated_does_not_come_back() -> None:
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
         log = _flushed(disk, b"x" * 150, b"second")
@@ -78,12 +78,12 @@ def test_what_a_killed_process_cut_off_does_not_come_back() -> None:
         append(log, b"z" * 150, epoch=3)
         log.unsynced.flush_now(log.log_end_offset)
         known = content(log)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert content(log) == known, f"seed {seed}"
 
 
 @pytest.mark.job("slow")
-def test_an_aborted_transaction_that_a_killed_process_cut_off_does_not_come_back() -> None:
+def test_an_aborted_transaction_that_a_killed_process_truncated_does_not_come_back() -> None:
     """Otherwise consumers with read_committed would miss the committed records that took its offsets."""
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
@@ -98,7 +98,7 @@ def test_an_aborted_transaction_that_a_killed_process_cut_off_does_not_come_back
         for _ in range(3):
             append(log, b"committed", epoch=2)
         log.unsynced.flush_now(log.log_end_offset)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert offsets(content(log))[-1] == (5, 6)
         assert log.aborted_transactions(Offset(0), Offset(6)) == [(1, 1)], f"seed {seed}"
 
@@ -109,7 +109,7 @@ def test_a_log_that_starts_over_after_a_truncation_does_not_get_its_old_records_
         log = _flushed(disk, b"first", b"second")
         log.truncate_to(Offset(0))
         log.truncate_fully_and_start_at(Offset(0))
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert log.log_end_offset == 0, f"seed {seed}"
 
 
@@ -122,7 +122,7 @@ def test_a_log_never_loses_its_first_segment_alone() -> None:
         for _ in range(9):
             append(log, b"x" * 100)
         assert log.segment_count > 2
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert log.log_start_offset == 0, f"seed {seed}"
 
 
@@ -135,7 +135,7 @@ def test_a_log_that_starts_over_at_an_earlier_offset_knows_its_epochs() -> None:
         log.truncate_fully_and_start_at(Offset(0))
         for _ in range(3):
             append(log, epoch=2)
-        log = _after_power_cut(disk, log, random)
+        log = _after_power_failure(disk, log, random)
         assert {log.epoch_cache.epoch_for_offset(offset) for offset in range(log.log_end_offset)} <= {2}, f"seed {seed}"
 
 
@@ -146,7 +146,7 @@ def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
             disk, random = FakeFileSystem(), Random(seed)
             log = _flushed(disk, b"x" * 150)
             append(log, b"second", epoch=2)
-            disk.power_cut(random)
+            disk.power_failure(random)
             disk.changes_until_kill = changes
             with suppress(Killed):
                 reopened(disk, recovery_point=1, log_start_offset=0)
@@ -155,7 +155,7 @@ def test_a_recovery_that_is_killed_leaves_the_same_certainty() -> None:
             append(log, b"z" * 150, epoch=3)
             log.unsynced.flush_now(log.log_end_offset)
             known = content(log)
-            log = _after_power_cut(disk, log, random)
+            log = _after_power_failure(disk, log, random)
             assert content(log) == known, f"seed {seed}, killed after {changes} changes"
 
 

@@ -28,7 +28,7 @@ CONFIRMATION_S: Final = 2.0
 ALONE_S: Final = 300.0
 RESPONSE_S_MAX: Final = 2.0
 """A slow broker gets this long to answer, in addition to the time for opening a connection."""
-CUT_OFF: Final = "this broker is cut off from the cluster"
+ISOLATED: Final = "this broker is cut off from the cluster"
 
 
 class ControllerSilence(Protocol):
@@ -43,7 +43,7 @@ class ControllerSilence(Protocol):
         """The session timeout of the active controller, or 0 if it is not known."""
 
 
-class CutOffWatch:
+class IsolationWatch:
     """Lives on the broker's event loop. `run` it as a task."""
 
     def __init__(
@@ -60,36 +60,36 @@ class CutOffWatch:
         self._image = image
         self._clock = clock
         self._absent_ms = setup_timeout_ms + int(1000 * RESPONSE_S_MAX)
-        self._was_cut_off = False  # at the last look
+        self._was_isolated = False  # at the last look
         self._may_be_last = False
 
-    def is_cut_off(self) -> bool:
+    def is_isolated(self) -> bool:
         """Returns True while the broker is not ready. That ends with the first response of an active controller."""
-        return self._was_cut_off and self._has_waited_for_controller()
+        return self._was_isolated and self._has_waited_for_controller()
 
     def refuses_clients(self) -> bool:
         """Returns True while the broker is cut off, unless it has been alone for `ALONE_S`."""
-        return self.is_cut_off() and not self._may_be_last
+        return self.is_isolated() and not self._may_be_last
 
     def _has_waited_for_controller(self) -> bool:
         return self._heartbeats.silent_s > max(SILENT_S_MAX, self._heartbeats.session_timeout_ms / 1000)
 
     async def run(self, on_change: Callable[[], None]) -> None:
         """Reads the table regularly, until it is cancelled. Calls `on_change` when one of the two answers changes."""
-        cut_off_since_s = math.inf
+        isolated_since_s = math.inf
         alone_since_s = math.inf
         while True:
             contact = self._look()
             now_s = asyncio.get_running_loop().time()
-            cut_off_since_s = math.inf if contact is Contact.IN_TOUCH else min(cut_off_since_s, now_s)
+            isolated_since_s = math.inf if contact is Contact.IN_TOUCH else min(isolated_since_s, now_s)
             alone_since_s = min(alone_since_s, now_s) if contact is Contact.ALONE else math.inf
-            is_cut_off = now_s >= cut_off_since_s + CONFIRMATION_S
+            is_isolated = now_s >= isolated_since_s + CONFIRMATION_S
             may_be_last = now_s >= alone_since_s + ALONE_S
-            if (is_cut_off, may_be_last) != (self._was_cut_off, self._may_be_last):
-                self._was_cut_off = is_cut_off
+            if (is_isolated, may_be_last) != (self._was_isolated, self._may_be_last):
+                self._was_isolated = is_isolated
                 self._may_be_last = may_be_last
                 message = "broker_cut_off broker=%d now=%s refuses_clients=%s"
-                logger.warning(message, self._table.node.node_id, is_cut_off, self.refuses_clients())
+                logger.warning(message, self._table.node.node_id, is_isolated, self.refuses_clients())
                 on_change()
             await asyncio.sleep(LOOK_S)
 

@@ -1,4 +1,4 @@
-"""An interceptor that refuses the calls of clients while the broker is cut off (`detection/cut_off.py`)."""
+"""An interceptor that refuses the calls of clients while the broker is cut off (`detection/isolation.py`)."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, override
@@ -7,7 +7,7 @@ import grpc
 import grpc.aio
 
 from ...transport.ended_calls import end_call
-from ..detection.cut_off import CUT_OFF
+from ..detection.isolation import ISOLATED
 from .errors import Context
 
 _OF_CLIENTS: Final = ("/klamm.v1.Broker/", "/klamm.records.v1.Records/")
@@ -16,11 +16,11 @@ _FOR_STATUS: Final = frozenset(f"/klamm.v1.Broker/{name}" for name in ("Login", 
 _STATUS_TOOLS: Final = ("klamm/klamm-status ", "klamm/klamm-console ")
 
 
-class CutOffGuard(grpc.aio.ServerInterceptor):
+class IsolationGuard(grpc.aio.ServerInterceptor):
     """Answers UNAVAILABLE, as a broker that is down does. So every client knows that it should try another one."""
 
-    def __init__(self, is_cut_off: Callable[[], bool]) -> None:
-        self._is_cut_off = is_cut_off
+    def __init__(self, is_isolated: Callable[[], bool]) -> None:
+        self._is_isolated = is_isolated
 
     @override
     async def intercept_service(
@@ -28,7 +28,7 @@ class CutOffGuard(grpc.aio.ServerInterceptor):
         continuation: Callable[[grpc.HandlerCallDetails], Awaitable[grpc.RpcMethodHandler[Any, Any] | None]],
         handler_call_details: grpc.HandlerCallDetails,
     ) -> grpc.RpcMethodHandler[Any, Any] | None:
-        if self._is_cut_off() and _is_refused(handler_call_details):
+        if self._is_isolated() and _is_refused(handler_call_details):
             return grpc.stream_unary_rpc_method_handler(_refuse)  # on the wire, that fits every kind of call
         return await continuation(handler_call_details)
 
@@ -39,4 +39,4 @@ def _is_refused(call: grpc.HandlerCallDetails) -> bool:
 
 
 async def _refuse(_: object, context: Context) -> None:
-    await end_call(context, grpc.StatusCode.UNAVAILABLE, f"{CUT_OFF}; use another broker")
+    await end_call(context, grpc.StatusCode.UNAVAILABLE, f"{ISOLATED}; use another broker")

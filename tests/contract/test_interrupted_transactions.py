@@ -147,15 +147,15 @@ def test_an_end_that_was_held_up_does_not_end_the_next_transaction(
     assert read_committed(servers, name, 2) == ["first", "last"]
 
 
-def test_connections_are_cut_at_each_step_and_no_transaction_is_lost(
+def test_connections_are_dropped_at_each_step_and_no_transaction_is_lost(
     proxy: HoldingProxy, producer: Transactional, servers: str, name: str
 ) -> None:
     for number in range(4):
         producer.begin()
         producer.send(name, f"{number} a")
-        proxy.cut()
+        proxy.disconnect()
         producer.send(name, f"{number} b")
-        proxy.cut()
+        proxy.disconnect()
         producer.commit()
-        proxy.cut()
+        proxy.disconnect()
     assert read_committed(servers, name, 8) == [f"{number} {half}" for number in range(4) for half in "ab"]

@@ -19,12 +19,12 @@ def isolation(host: str, hosts: Iterable[str]) -> frozenset[Route]:
     return both_directions([host], hosts)
 
 
-def inbound_cut(host: str, hosts: Iterable[str]) -> frozenset[Route]:
+def inbound_break(host: str, hosts: Iterable[str]) -> frozenset[Route]:
     """The host receives nothing, but can still send."""
     return frozenset(Route(other, host) for other in hosts if other != host)
 
 
-def outbound_cut(host: str, hosts: Iterable[str]) -> frozenset[Route]:
+def outbound_break(host: str, hosts: Iterable[str]) -> frozenset[Route]:
     """The host cannot send, but still receives."""
     return frozenset(Route(host, other) for other in hosts if other != host)
 
@@ -51,6 +51,6 @@ def majority_ring(order: Sequence[str]) -> frozenset[Route]:
     return frozenset(Route(one, other) for one, other in apart)
 
 
-def union(cuts: Mapping[int, frozenset[Route]]) -> frozenset[Route]:
+def union(broken: Mapping[int, frozenset[Route]]) -> frozenset[Route]:
     """Returns the routes that any fault has cut. The keys are the numbers of the faults."""
-    return frozenset().union(*cuts.values())
+    return frozenset().union(*broken.values())

@@ -13,7 +13,7 @@ _BYTES_MIN: Final = 12 * 1024 * 1024
 """A batch that does not fit would be decompressed again for each delivery."""
 
 
-class CutBatches:
+class SlicedBatches:
     """One batch for each share partition of a broker. The oldest are evicted when memory is short."""
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:

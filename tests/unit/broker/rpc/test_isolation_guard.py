@@ -4,7 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
-from klamm.broker.rpc.cut_off_guard import CutOffGuard
+from klamm.broker.rpc.isolation_guard import IsolationGuard
 from klamm.client.network.transport import Channels, call
 from klamm.client.structs import BrokerAddress
 from klamm.proto.broker_pb2 import FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest, MetadataResponse
@@ -21,9 +21,9 @@ class Service(BrokerServicer):  # type: ignore[misc,unused-ignore]
         return FetchResponse()
 
 
-async def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
-    is_cut_off = True
-    server = broker_server(CutOffGuard(lambda: is_cut_off))
+async def test_only_the_status_is_served_while_the_broker_is_isolated() -> None:
+    is_isolated = True
+    server = broker_server(IsolationGuard(lambda: is_isolated))
     add_BrokerServicer_to_server(Service(), server)  # type: ignore[abstract,unused-ignore]
     address = BrokerAddress("127.0.0.1", server.add_insecure_port("127.0.0.1:0"))
     await server.start()
@@ -37,7 +37,7 @@ async def test_only_the_status_is_served_while_the_broker_is_cut_off() -> None:
         with pytest.raises(NetworkError):
             await call(status.stub(address).Fetch, FetchRequest(), 20_000)
         await call(status.stub(address).GetMetadata, MetadataRequest(), 20_000)
-        is_cut_off = False
+        is_isolated = False
         await call(client.stub(address).GetMetadata, MetadataRequest(), 20_000)
         await call(client.stub(address).Fetch, FetchRequest(), 20_000)
     finally:
