@@ -58,7 +58,7 @@ def cluster(job: Job) -> None:
 
 @job_in("areas")
 def network(job: Job) -> None:
-    """Real nodes on delayed, lossy, narrow and cut links."""
+    """Real nodes on delayed, lossy, narrow and broken links."""
     job.require("ip")
     job.python("-m harness.network")
     job.tests(workers=4)  # these tests mostly wait
@@ -66,7 +66,7 @@ def network(job: Job) -> None:
 
 @job_in("areas")
 def power(job: Job) -> None:
-    """Power cuts of a real file system, and disks that hang."""
+    """Power failures of a real file system, and disks that hang."""
     job.require("ip")
     job.require("mkfs.ext4")
     job.python("-m harness.loop_disk")

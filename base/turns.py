@@ -1,4 +1,4 @@
-"""Orders the entries of a list that will be cut, so that many entries of one sort do not push out the others. Pure."""
+"""Orders a list that will be truncated, so that many entries of one sort do not push out the others. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterable

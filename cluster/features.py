@@ -32,7 +32,7 @@ MERGED_OBJECTS_VERSION: Final = 36
 KEPT_MARKS_VERSION: Final = 36
 """From this level on, AlterConfigs also keeps `klamm.delays.paused` and `delay.topic.id` if it does not name them."""
 SYNCED_LEADERS_VERSION: Final = 37
-"""From this level on, a late replica gives up the records that a power cut has kept its leader from syncing."""
+"""From this level on, a late replica gives up the records that a power failure has kept its leader from syncing."""
 RECORDED_DECISIONS_VERSION: Final = 37
 """From this level on, the active controller decides each command once, and the journal holds the result."""
 METADATA_VERSION: Final = RECORDED_DECISIONS_VERSION

@@ -1,4 +1,4 @@
-"""The tables of the console: filtered, sorted by any column, and cut into pages, as the address says.
+"""The tables of the console: filtered, sorted by any column, and split into pages, as the address says.
 
 The macro `table` in templates/macros.html draws one. All its state is in the address, so a link shows the same rows.
 """

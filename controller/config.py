@@ -88,7 +88,7 @@ class QuorumConfig(RaftConfig):
     """Gives keys to those settings of Raft that a file can change.
 
     When a leader's process dies, its connections break and the others notice at once. These timeouts are for a leader
-    that hangs or is cut off from the network. Shorter ones would cost an idle quorum CPU time and gain little.
+    that hangs or is isolated from the network. Shorter ones would cost an idle quorum CPU time and gain little.
     """
 
     heartbeat_interval_ms: int = setting(

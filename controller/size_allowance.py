@@ -4,7 +4,7 @@ One command can change every partition, and a controller does nothing else while
 cluster on slow machines, this takes longer than the timeouts that suit a small cluster. Healthy brokers would be
 fenced, and fencing them would change every partition again.
 
-The added time, the "allowance", delays only the replacement of a node that hangs or is cut off. A crash is noticed as
+The added time, the "allowance", delays only the replacement of a node that hangs or is isolated. A crash is noticed as
 quickly as before, because it breaks the node's connections.
 """
 

@@ -126,7 +126,7 @@ class AbortedTransaction(NamedTuple):
 
 
 class Fetched(NamedTuple):
-    """The result of a fetch for one partition. The last batch in `records` may be cut off."""
+    """The result of a fetch for one partition. The last batch in `records` may be truncated."""
 
     records: bytes
     bounds: Bounds

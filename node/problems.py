@@ -24,7 +24,7 @@ MESSAGE_LENGTH_MAX: Final = 600
 LARGEST_TOPICS: Final = " Largest topics: "
 """In the message about a disk, only names with commas between them follow these words, so that they can be hidden."""
 GROUP_ID_LENGTH_MAX: Final = 256
-"""Longer ids are cut, so one of this length may be incomplete."""
+"""Longer ids are truncated, so one of this length may be incomplete."""
 
 
 class Finding(NamedTuple):

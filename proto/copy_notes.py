@@ -49,7 +49,7 @@ class Note:
         return note
 
     def encode(self) -> str:
-        """Returns the metadata of a commit. Texts are cut, so that they fit."""
+        """Returns the metadata of a commit. Texts are truncated, so that they fit."""
         values = asdict(self)
         for key, value in values.items():
             if isinstance(value, str):

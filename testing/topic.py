@@ -303,7 +303,7 @@ class TopicReader:
         return [record for partition in partitions for record in self._records[partition]]
 
     def reveal_after_takeover(self) -> None:
-        """Aborts the dead programs' transactions that have cut the last read short, if their successors are at work."""
+        """Aborts the dead programs' transactions that ended the last read early, if their successors are at work."""
         for partition in self._open:
             self._client.reveal(partition, can_wait=True)
 

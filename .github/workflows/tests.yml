@@ -86,7 +86,7 @@ jobs:
           kubectl patch storageclass standard --patch '{"allowVolumeExpansion": true}'
           echo "$RUNNER_TEMP/kind/bin" >> "$GITHUB_PATH"
           echo "KLAMM_TEST_KUBECONFIG=$KUBECONFIG" >> "$GITHUB_ENV"
-      # As root, the script installs kcat and the like, and tests can cut the network between nodes.
+      # As root, the script installs kcat and the like, and tests can break the links between nodes.
       - name: Run the job
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"

@@ -130,7 +130,7 @@ def decode_footer(key: str, data: Buffer) -> ObjectFooter:
 
     :raises DamagedObjectError: it fails its checksum.
     """
-    trailer = bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0")  # the object may be cut short
+    trailer = bytes(data[-TRAILER.size :]).rjust(TRAILER.size, b"\0")  # the object may be truncated
     length, crc = TRAILER.unpack(trailer)
     body = bytes(data[-TRAILER.size - length : -TRAILER.size])
     if body and len(body) == length and crc32c(body) == crc:

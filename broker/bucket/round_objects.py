@@ -99,7 +99,7 @@ def encode(message: Round | RestorePlan) -> bytes:
 def decode[Stored: (Round, RestorePlan)](kind: type[Stored], key: str, data: Buffer) -> Stored:
     """Decodes a stored object.
 
-    :raises DamagedObjectError: it is cut short, or fails its checksum.
+    :raises DamagedObjectError: it is truncated, or fails its checksum.
     :raises BucketError: its metadata.version is unknown. That is no damage, so callers must not skip the object.
     """
     try:

@@ -1,15 +1,16 @@
-"""Decides from the table of links whether a broker without a controller is cut off, or the controllers are down. Pure.
+"""Decides from the table of links whether a broker without a controller is isolated, or the controllers are down. Pure.
 
-In both cases, the broker hears no active controller. But if it is cut off, other brokers lead its partitions by now,
+In both cases, the broker hears no active controller. But if it is isolated, other brokers lead its partitions by now,
 and no client should be sent here. If the controllers are down, no leader can be replaced, so each broker must go on.
 The other brokers know which case it is:
 
     LEFT_OUT  one of them reports that it hears an active controller
-    ALONE     fewer than half of them answer: this broker is cut off from everybody, or their machines are down
+    ALONE     fewer than half of them answer: this broker is isolated from everybody, or their machines are down
     IN_TOUCH  otherwise: the controllers are down, or are electing one of them
 
 CockroachDB's readiness check has the second rule too. A machine that refuses the connection has answered: its broker is
-dead, and leads nothing. An isolated broker gets no reports, so this rule reads the misses of links, and not their cuts.
+dead, and leads nothing. An isolated broker gets no reports, so this rule reads the misses of links, and not whether
+they are broken.
 """
 
 from collections.abc import Sequence

@@ -4,7 +4,7 @@ The search goes in rounds, with short pauses between them. Each round probes all
 controller *claims an epoch* if it responds that it is the active controller in that epoch.
 
 * A claim to an epoch that is newer than any that the broker knows wins at once.
-* Otherwise the round waits for the other responses, and the newest claim wins. A controller that was cut off may not
+* Otherwise the round waits for the other responses, and the newest claim wins. A controller that was isolated may not
   know yet that it has been replaced.
 * If the newest known epoch is claimed, that wait is short. Its controller is probably still active, and another
   controller may hang.

@@ -1,8 +1,8 @@
 """A broker's heartbeats to the active controller, and how long that controller has been silent.
 
 The heartbeats and their responses travel on one stream, so each side notices at once if the other's process dies. A
-controller that hangs or is cut off leaves the stream open. The broker therefore suspects the controller when a response
-is overdue, and opens a new stream when the tracker finds another controller or a better connection.
+controller that hangs or is isolated leaves the stream open. The broker therefore suspects the controller when a
+response is overdue, and opens a new stream when the tracker finds another controller or a better connection.
 
 While a disk hangs, no heartbeat is sent, so that the controllers fence the broker (`log/storage/disk_calls.py`).
 
@@ -92,8 +92,8 @@ class BrokerHeartbeats:
     def is_in_touch(self) -> bool:
         """True if the active controller has recently confirmed that this broker is not fenced.
 
-        A broker that is cut off or suspended may be fenced, and lose its leaderships, without hearing of it. This turns
-        False before that can happen, because a response is overdue before the session expires.
+        A broker that is isolated or suspended may be fenced, and lose its leaderships, without hearing of it. This
+        turns False before that can happen, because a response is overdue before the session expires.
         """
         confirmed_ms = self._confirmed_ms
         return confirmed_ms is not None and self._clock.monotonic_ms() - confirmed_ms <= self._response_timeout_ms

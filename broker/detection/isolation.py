@@ -1,7 +1,8 @@
-"""Sends a broker's clients away while it is cut off from the cluster. `contact.py` decides whether it is.
+"""Sends a broker's clients away while it is isolated from the cluster. `contact.py` decides whether it is.
 
-A broker that is cut off closes the connections of its clients and refuses new ones, so that they treat it like a broker
-that is down. An error code would not be enough: they would ask the same broker for metadata, and be sent back to it.
+A broker that is isolated closes the connections of its clients and refuses new ones, so that they treat it like a
+broker that is down. An error code would not be enough: they would ask the same broker for metadata, and be sent back to
+it.
 
 A broker that is alone cannot tell whether it is the last one, with the last copy of its records. So it serves clients
 again after `ALONE_S`. By then, the clients that reach other brokers have left.
@@ -24,7 +25,7 @@ SILENT_S_MAX: Final = 10.0
 """A broker waits this long for a controller, which is longer than an election. A longer session timeout replaces it."""
 LOOK_S: Final = 1.0
 CONFIRMATION_S: Final = 2.0
-"""The broker must seem cut off for this long, because controllers that return are found by one broker after another."""
+"""The broker must seem isolated for this long, because brokers find returning controllers one after another."""
 ALONE_S: Final = 300.0
 RESPONSE_S_MAX: Final = 2.0
 """A slow broker gets this long to answer, in addition to the time for opening a connection."""
@@ -68,7 +69,7 @@ class IsolationWatch:
         return self._was_isolated and self._has_waited_for_controller()
 
     def refuses_clients(self) -> bool:
-        """Returns True while the broker is cut off, unless it has been alone for `ALONE_S`."""
+        """Returns True while the broker is isolated, unless it has been alone for `ALONE_S`."""
         return self.is_isolated() and not self._may_be_last
 
     def _has_waited_for_controller(self) -> bool:

@@ -1,7 +1,7 @@
 """Connects a broker's replication and heartbeats to its table of links (`node/links/link_table.py`). Pure.
 
 Replication says which brokers it is waiting for, so that their links are probed at once, and learns which links are
-cut. Heartbeats tell the active controller whom this broker cannot reach, and whom it can. If the followers of a
+broken. Heartbeats tell the active controller whom this broker cannot reach, and whom it can. If the followers of a
 partition reach each other and not their leader, the controller lets one of them lead (rule 38).
 """
 
@@ -17,10 +17,10 @@ from ...proto.links import Node
 
 
 class Reach(NamedTuple):
-    """What a heartbeat says about other active brokers. Both lists are empty unless a link is cut."""
+    """What a heartbeat says about other active brokers. Both lists are empty unless a link is broken."""
 
     unreachable: tuple[BrokerId, ...] = ()
-    reachable: tuple[BrokerId, ...] = ()  # a large probe has passed since the latest cut
+    reachable: tuple[BrokerId, ...] = ()  # a large probe has passed since the latest break
 
 
 class PeerLinks:
@@ -59,9 +59,9 @@ class PeerLinks:
         self._on_new_connection = callback
 
     def broken_links(self) -> dict[BrokerId, int]:
-        """Returns the active brokers whose link to this one is cut, with the time when the probes began to fail.
+        """Returns the active brokers whose link to this one is broken, with the time when the probes began to fail.
 
-        A cut at either end counts, because a firewall may block a follower's connections and let its leader's pass.
+        A break at either end counts, because a firewall may block a follower's connections and let its leader's pass.
         """
         now_ms = self._now_ms()
         breaks = {link.node: self._table.break_at_either_end(link, now_ms) for link in self._active_links()}
@@ -75,7 +75,8 @@ class PeerLinks:
         breaks_ms = {BrokerId(link.node.node_id): link.broken_ms for link in links if link.broken_ms is not None}
         if not breaks_ms:
             return Reach()
-        # The fault may be this broker's own, so an answer from before the cut says nothing about a possible successor.
+        # The fault may be this broker's own, so an answer from before the break says nothing about a possible
+        # successor.
         latest_break_ms = max(breaks_ms.values())
         reachable = [
             BrokerId(link.node.node_id)
@@ -125,7 +126,7 @@ class PeerLinks:
                 self.suspect(broker_id)
 
     def _fellow_replicas(self, broken: set[BrokerId]) -> set[BrokerId]:
-        """Returns the possible successors of the cut brokers. This visits all partitions, so the result is kept."""
+        """Returns the possible successors of unreachable brokers. This visits all partitions, so the result is kept."""
         image = self._image()
         if self._fellows is None or self._fellows[0] is not image or self._fellows[1] != broken:
             self._fellows = (image, broken, fellow_replicas(image, BrokerId(self._table.node.node_id), broken))

@@ -5,7 +5,7 @@ would move its leaderships, and producers without idempotence would write duplic
 a thread tells the controllers that the broker is alive. It stops after `broker.stall.grace.ms`, so that a broker whose
 disk hangs forever is still replaced.
 
-A process that is suspended, cut off or dead cannot send these reports, so they do not delay its fencing.
+A process that is suspended, isolated or dead cannot send these reports, so they do not delay its fencing.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Chooses the standby from which a broker reads the metadata while the active controller does not respond (rule 52).
 
 The broker thereby learns who leads its partitions now, and can send its clients there. Reading from a standby never
-counts as contact with the active controller, because the standby may be cut off too.
+counts as contact with the active controller, because the standby may be isolated too.
 """
 
 from collections.abc import Mapping

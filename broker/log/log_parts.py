@@ -27,7 +27,7 @@ class Shortening(NamedTuple):
     """Why a log may be shorter than it was before the start."""
 
     reason: str  # a clause about the log
-    drops_records: bool = False  # recovery has cut off more than a half-written batch
+    drops_records: bool = False  # recovery has truncated more than a half-written batch
     uncertain_from: int | None = None  # a leader must confirm the records from here on, whatever the checkpoint says
 
 

@@ -472,8 +472,9 @@ class PartitionLog:
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
         """Hides all records below `offset`, and returns True if the log start has moved.
 
-        The new start survives a kill at once. It survives a power cut when `stored_start_offset` has reached it, unless
-        the topic's syncs are off. With `at_once`, the call blocks until the state file and the checkpoints have it.
+        The new start survives a kill at once. It survives a power failure when `stored_start_offset` has reached it,
+        unless the topic's syncs are off. With `at_once`, the call blocks until the state file and the checkpoints have
+        it.
 
         :raises OffsetOutOfRangeError: `offset` is past the log end.
         :raises KafkaStorageError: the log start had to be written, and the disk failed.

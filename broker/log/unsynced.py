@@ -106,8 +106,8 @@ class Unsynced:
     def find_flush_offset(self) -> None:
         """Sets `flush_at`. Call it after a truncation.
 
-        The coordinator sends a marker only once. If a power cut took it away, the transaction would stay open, or count
-        as part of its producer's next one.
+        The coordinator sends a marker only once. If a power failure took it away, the transaction would stay open, or
+        count as part of its producer's next one.
         """
         offset = _NEVER if self._flush_messages is None else self.recovery_point + self._flush_messages
         marker_end = min(self._marker_end, self._offsets.end)  # a truncation may have left an earlier marker
@@ -202,8 +202,8 @@ class Unsynced:
         with suppress(FileNotFoundError):
             sync_file(self._file_system, f"{self.storage.directory}/{name}")
 
-    # After a power cut, recovery notices a missing segment by the gap that it leaves. A missing first segment leaves no
-    # gap, so its name must be on disk before a second segment exists.
+    # After a power failure, recovery notices a missing segment by the gap that it leaves. A missing first segment
+    # leaves no gap, so its name must be on disk before a second segment exists.
 
     @property
     def needs_first_name(self) -> bool:

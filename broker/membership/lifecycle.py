@@ -9,7 +9,7 @@
     PENDING_CONTROLLED_SHUTDOWN  SHUTTING_DOWN                the controller agreed, time ran out, or none responds
     any                          NOT_RUNNING                  `stop`
 
-A broker that is fenced because it was slow or cut off keeps its epoch and its state, and its next heartbeats get it
+A broker that is fenced because it was slow or isolated keeps its epoch and its state, and its next heartbeats get it
 unfenced. If the controllers no longer know its epoch, it registers again with the same incarnation id. The controllers
 then refuse all requests that carry the old epoch (rule 11).
 

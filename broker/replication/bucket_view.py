@@ -63,7 +63,7 @@ class BucketView:
 
     @property
     def is_continued(self) -> bool:
-        """True unless the log has lost records that the bucket has, as after a power cut or an unclean election."""
+        """True unless the log has lost records that the bucket has, as after a power failure or an unclean election."""
         last_epoch = self._last_epoch()
         if last_epoch is None:
             return self.record.end_offset <= self._log.log_end_offset

@@ -13,7 +13,7 @@ class ReplicaConfig:
     """The defaults suit a broker without a file."""
 
     replica_lag_time_max_ms: int = 10_000
-    drops_unreachable_followers: bool = True  # False: a follower behind a cut link also gets all of the lag time
+    drops_unreachable_followers: bool = True  # False: a follower behind a broken link also gets all of the lag time
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # from the broker's file, with its names for them
     tick_ms: int = 500
     validates_records: bool = True

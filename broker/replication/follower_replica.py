@@ -149,7 +149,7 @@ class FollowerReplica:
 
     @property
     def deleted_below(self) -> Offset:
-        """The offset below which a follower without a position has no record left, even after a power cut."""
+        """The offset below which a follower without a position has no record left, even after a power failure."""
         start = self._log.stored_start_offset
         return max(start, self._leaders_log_start) if start == self._log.log_end_offset else start
 

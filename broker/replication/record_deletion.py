@@ -2,8 +2,8 @@
 
 The leader moves its log start offset at once, so that consumers can no longer read the records. Then the followers move
 theirs. The response contains the low watermark, and waits until every replica that is alive or may be elected has
-stored the new start, or the time is up. So the records do not return after a kill or an election, nor after a power cut
-unless the topic's syncs are off.
+stored the new start, or the time is up. So the records do not return after a kill or an election, nor after a power
+failure unless the topic's syncs are off.
 
 In a tiered topic the start is in the metadata, so the controllers commit it first.
 """

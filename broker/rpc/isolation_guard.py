@@ -1,4 +1,4 @@
-"""An interceptor that refuses the calls of clients while the broker is cut off (`detection/isolation.py`)."""
+"""An interceptor that refuses the calls of clients while the broker is isolated (`detection/isolation.py`)."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, override
@@ -11,7 +11,7 @@ from ..detection.isolation import ISOLATED
 from .errors import Context
 
 _OF_CLIENTS: Final = ("/klamm.v1.Broker/", "/klamm.records.v1.Records/")
-# Operators need the status most when few nodes are left, and the console shows what a cut-off broker believes.
+# Operators need the status most when few nodes are left, and the console shows what an isolated broker believes.
 _FOR_STATUS: Final = frozenset(f"/klamm.v1.Broker/{name}" for name in ("Login", "DescribeCluster", "GetMetadata"))
 _STATUS_TOOLS: Final = ("klamm/klamm-status ", "klamm/klamm-console ")
 

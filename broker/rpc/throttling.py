@@ -13,7 +13,7 @@ _AFTER_LOGIN_SECONDS_MAX: Final = 20.0
 
 
 async def while_logged_in(turn: Awaitable[None], check_login: Callable[[], object]) -> None:
-    """Waits for a turn, but not for long after the end of the login: the guard would cut the stream silently.
+    """Waits for a turn, but not for long after the end of the login: the guard would drop the stream silently.
 
     :raises LoginError: from `check_login`. The client loses its place, and sends the request again.
     """

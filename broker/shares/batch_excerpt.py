@@ -1,4 +1,4 @@
-"""Cuts the records that are delivered out of a larger batch. Pure.
+"""Slices the records that are delivered out of a larger batch. Pure.
 
 Kafka sends the whole batch each time, so a member that takes ten records at a time gets a batch of 1,000 a hundred
 times. An excerpt is what compaction would leave of the batch: the same offsets and timestamps, with fewer records.
@@ -14,7 +14,7 @@ from ...proto.records.compression import records_of
 from ...proto.records.scan import read_varint, scan_records
 
 RECORDS_BYTES_MAX: Final = 8 * 1024 * 1024
-"""A batch whose uncompressed size exceeds this is sent uncut: cutting it would block the event loop."""
+"""A batch whose uncompressed size exceeds this is sent whole: slicing it would block the event loop."""
 _RANGE_BYTES: Final = 128
 
 
@@ -48,7 +48,7 @@ class BatchExcerpts:
         self.header: Final = header
         self.batch: Final = bytes(batch)
         self.ranges: Final = record_ranges(batch, header)[0]
-        self._records = b""  # stays empty if it cannot be cut
+        self._records = b""  # stays empty if it cannot be sliced
         self._positions = array("i", (0,))
         if header.record_count == header.last_offset_delta + 1:
             try:

@@ -68,7 +68,7 @@ class RecordRuns:
             self.set(first_offset, last_offset, status)
 
     def between(self, first_offset: int, last_offset: int) -> list[Run]:
-        """Returns the runs in these offsets, cut to them. Offsets from the end offset on are UNDELIVERED."""
+        """Returns the runs in these offsets, trimmed to them. Offsets from the end offset on are UNDELIVERED."""
         first_offset = max(first_offset, self.start_offset)
         if first_offset > last_offset:
             return []

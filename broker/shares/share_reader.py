@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 READ_BYTES_MAX: Final = 1024 * 1024
 """For one read; the first batch is read even if it is larger."""
 _SLICE_BYTES_MIN: Final = 4096
-"""A smaller batch is sent uncut."""
+"""A smaller batch is sent whole."""
 _COPIED_BYTES: Final = 128 * 1024
 _COPIED_RECORDS_MAX: Final = 500
 _DELETED: Final = "the record was deleted before its dead letter was written"

@@ -1,6 +1,6 @@
 """Checks that the bucket still has the objects of the partitions that this broker leads (rule B11).
 
-A listing finds all objects that are missing or cut short. Only reading finds changed bytes, so the scrub reads samples.
+A listing finds all objects that are missing or truncated. Only reading finds changed bytes, so the scrub reads samples.
 Both mark blocks as damaged, and the uploaders then copy those records again if the disk has them.
 """
 

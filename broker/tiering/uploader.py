@@ -211,8 +211,8 @@ class Uploader:
                 if new is None:
                     break
                 if new.is_tiered and self._log.recovery_point < new.end_offset:
-                    # Without this, a power cut could leave a log that ends before the bucket does. Such a log starts
-                    # again at the bucket's end, and forgets its producers.
+                    # Without this, a power failure could leave a log that ends before the bucket does. Such a log
+                    # starts again at the bucket's end, and forgets its producers.
                     await self._log.flush()
                 await self._host.bucket.require_own()  # or a log that went back could give up the newer objects
                 if error_code := await self._host.commit(self.partition, self.leader, old, new):

@@ -36,7 +36,7 @@ type Response = ProducerResult | tuple[ErrorCode, ...]
 EPOCH_BUMPS: Final = 2
 """The version of the transaction protocol in which the end of each transaction raises the epoch."""
 _CLIENT_ID_LENGTH_MAX: Final = 255
-"""The client id is only shown to operators. It is cut short because every record of the transactional id repeats it."""
+"""The client id is only shown to operators. It is truncated because every record of the transactional id repeats it."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -1,7 +1,7 @@
 """Sends requests to brokers: for metadata to the first one that responds, for other calls to a certain broker or to
 any.
 
-A broker can be down (it refuses connections), hang (it never responds) or be cut off from the cluster (its metadata is
+A broker can be down (it refuses connections), hang (it never responds) or be isolated from the cluster (its metadata is
 old). Metadata is therefore requested from one broker, and then from another one if the first is slow. MetadataCache
 ignores responses that are older than what it has.
 """
@@ -298,8 +298,8 @@ class ClusterClient:
             return await call(getattr(self.channels.stub(address), name), request, min(attempt.timeout_ms, limit_ms))
 
     def _candidates(self) -> list[BrokerAddress]:
-        """Returns the brokers to ask, each once. The one that was asked last comes last, so that a broker that is cut
-        off is rarely asked twice in a row.
+        """Returns the brokers to ask, each once. The one that was asked last comes last, so that a broker that is
+        broken off is rarely asked twice in a row.
         """
         known = [BrokerAddress(broker.host, broker.port) for broker in self.cache.brokers.values()]
         self.random.shuffle(known)

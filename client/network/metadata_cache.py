@@ -1,7 +1,7 @@
 """What a client knows about the cluster: brokers, topics and leaders. Newer information replaces older, whatever its
 source. Pure.
 
-Responses of several brokers can arrive in any order, and a broker that is cut off returns old metadata. A response is
+Responses of several brokers can arrive in any order, and a broker that is isolated returns old metadata. A response is
 used only if its metadata offset is not lower than that of the known topic. A leader hint (KIP-951) is used only if its
 epoch is newer and the topic is the same.
 """

@@ -76,7 +76,7 @@ class MetadataRefresher:
         self._on_refreshed()
 
     async def _rest(self) -> None:
-        """Waits before the next refresh. The delay is cut short if a refresh becomes urgent."""
+        """Waits before the next refresh. The delay ends early if a refresh becomes urgent."""
         wait_s = self._cluster.pause_ms(self._backoff.next_ms()) / 1000
         short_s = min(wait_s, self._cluster.pause_ms(_PAUSE_MS) / 1000)
         await asyncio.sleep(short_s)

@@ -43,7 +43,7 @@ def problem_list(
             *(problem for other in others for problem in getattr(other, field) if problem.controller_id >= 0),
         ]
 
-    # A node knows only the links on its side of a cut, so they are worked out again from the reports of all.
+    # A node knows only the links on its side of a broken link, so they are worked out again from the reports of all.
     problems = [problem for problem in joined("problems") if problem.kind != pb.ProblemKind.LINK_BROKEN]
     problems += _link_problems(link_map((*brokers, *controllers, *filter(None, [quorum]))))
     problems.sort(key=lambda problem: (problem.topic, problem.partition, problem.broker_id, problem.kind))

@@ -262,7 +262,7 @@ def is_refusal(error: KafkaError) -> bool:
     """Returns True if a call has failed for a reason that neither a retry nor another broker would fix.
 
     A broker that is stopping ends its streams with BrokerNotAvailableError. UnknownServerError also stands for what
-    gRPC reports when a proxy or the network cuts a call short.
+    gRPC reports when a proxy or the network interrupts a call.
     """
     return not error.retriable and not isinstance(error, BrokerNotAvailableError | UnknownServerError)
 

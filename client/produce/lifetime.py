@@ -59,7 +59,7 @@ def open_core(
 async def close_core(core: ProducerCore, timeout_s: float | None) -> bool:
     """Flushes for up to `timeout_s`, or aborts the open transaction, and closes the connections.
 
-    Returns True if the program must be told of a failed record, apart from those that the timeout has cut off.
+    Returns True if the program must be told of a failed record, apart from those that the timeout has interrupted.
     """
     core.refuse()
     try:

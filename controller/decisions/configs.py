@@ -348,7 +348,7 @@ def _words(text: str) -> dict[str, None]:
 def _raised_epochs(image: MetadataImage, records: list[MetadataRecord]) -> Iterator[MetadataRecord]:
     """Yields the partitions of the topics that these settings note as restored, with epochs above the lost ones.
 
-    A consumer that asks where its last epoch has ended then learns that the log was cut (KIP-320).
+    A consumer that asks where its last epoch has ended then learns that the log was truncated (KIP-320).
     """
     for record in records:
         config = record.config

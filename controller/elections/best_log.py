@@ -41,7 +41,7 @@ def relevant_parts(partition: PartitionImage, logs: Logs) -> Logs:
     unclean = partition.unclean_leader_epoch
     if unclean == NO_LEADER_EPOCH:
         return logs
-    # Only a log that knows the epoch of that election, or a later one, shows where it has cut the history.
+    # Only a log that knows the epoch of that election, or a later one, shows where it has truncated the history.
     truncations = [log.start_of(unclean) for log in logs.values() if log.newest_epoch >= unclean]
     return {
         replica: log.truncated(min(truncations, default=log.log_end_offset))._replace(high_watermark=0, missing_up_to=0)

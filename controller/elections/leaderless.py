@@ -1,8 +1,8 @@
 """Decides for one partition without a leader: elect the best log now, or wait, and for whom (rule 37, KIP-966).
 
 A replica is *presumed complete* if it is in the ELR, and nothing shows that it lacks records: neither a high watermark,
-nor a record that it has appended as leader, unless a power cut explains that. While some replica has not answered, the
-best log among the others is elected
+nor a record that it has appended as leader, unless a power failure explains that. While some replica has not answered,
+the best log among the others is elected
 
     if one of them is presumed complete     after `grace_ms`, because a restarted broker cannot see every loss
     else, if all may have lost power     after `timeout_ms`

@@ -1,6 +1,6 @@
 """Tracks which brokers reach each other, and decides when a leader must hand over to a follower (rule 38).
 
-Each broker's heartbeats name the brokers to which its links are cut, and the other replicas that it can still reach.
+Each broker's heartbeats name the brokers to which its links are broken, and the other replicas that it can still reach.
 """
 
 from collections.abc import Iterable

@@ -28,13 +28,13 @@ _DISK: Final = RealFileSystem()
 
 
 class JournalFile(Protocol):
-    """A file that is written at its end and cut."""
+    """A file that is written at its end and truncated."""
 
     def write_at(self, data: bytes, offset: int) -> None:
         """Writes all of `data`; not durable before `sync`."""
 
     def truncate(self, size: int) -> None:
-        """Cuts the file; not durable before `sync`."""
+        """Truncates the file; not durable before `sync`."""
 
     def sync(self) -> None:
         """Returns once all that was written is on the disk."""

@@ -65,7 +65,7 @@ class Journal(LibraryJournal):
 
     @classmethod
     def open(cls, file_system: DurableFiles, folder: Path, votes: VoteStore) -> Journal:
-        """Opens a journal. Cuts off a torn end, which was never acked.
+        """Opens a journal. Truncates a torn end, which was never acked.
 
         :raises DataFolderError: it is missing, or durable entries are damaged
         """
@@ -166,7 +166,7 @@ class Journal(LibraryJournal):
 
     def mark_synced(self) -> None:
         """Writes into the file how far it was synced, to tell damage from a torn end. Call it now and then. The note is
-        not synced itself: after a power cut it may be an older one, which says less but nothing wrong."""
+        not synced itself: after a power failure it may be an older one, which says less but nothing wrong."""
         if self._marked != self._end:
             self._mark(self._end)
 
@@ -214,16 +214,16 @@ class Journal(LibraryJournal):
             self.voters.add(idx, command[len(VOTERS) :])
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        """Cuts off the end, durably: what takes its place is of another leader."""
+        """Removes the end, durably: what takes its place is of another leader."""
         self.sync()
         if entryFrom >= len(self._entries):
             return
         self.voters.truncate_from(self.first_index + entryFrom)
         end = self._offsets[entryFrom]
         self._mark(end)
-        self._file.sync()  # before the cut, or a crash between the two would look like damage
+        self._file.sync()  # before the truncation, or a crash between the two would look like damage
         self._file.truncate(end)
-        # Noted before the sync: where that fails, a closing journal would mark as synced what is cut off already.
+        # Noted before the sync: where that fails, a closing journal would mark as synced what is truncated already.
         del self._entries[entryFrom:], self._offsets[entryFrom:]
         self._end = self._allocated = end
         self._file.sync()

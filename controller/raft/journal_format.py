@@ -7,7 +7,7 @@
 A *group* is the entries of one sync. A crash can tear only the last group. So if an entry fails its CRC
 
 * below the synced end, or before an entry that begins a later group, durable data is damaged: reject the file;
-* otherwise, the entry was never acked to anybody: cut it off.
+* otherwise, the entry was never acked to anybody: truncate it.
 """
 
 import struct

@@ -480,7 +480,7 @@ class RaftNode:
     def _leave_until_there_is_space(self, error: Exception) -> None:
         """Leaves the quorum as if the process had been killed, and comes back as if it had been started again.
 
-        What a failed write has left on the disk was never acknowledged, so the next start cuts it off.
+        What a failed write has left on the disk was never acknowledged, so the next start truncates it.
         """
         now_ms = self._clock.monotonic_ms()
         self._return_s = min(2 * self._return_s, _RETURN_S_MAX) if now_ms < self._left_ms + 60_000 else _RETURN_S

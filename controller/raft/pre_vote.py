@@ -1,6 +1,6 @@
 """Pre-vote (Raft thesis, 9.6): a node asks "would you vote for me?" before it raises its term. Pure.
 
-Without it, a node that was cut off would return with a higher term and depose a working leader.
+Without it, a node that was isolated would return with a higher term and depose a working leader.
 """
 
 from collections.abc import Hashable

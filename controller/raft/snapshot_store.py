@@ -177,7 +177,7 @@ class SnapshotStore:
         :raises DataFolderError: there is a gap between the snapshot and a journal that begins with `first_index`
         """
         last_index = 1 if snapshot is None else snapshot.last[1]
-        # A snapshot is stored before the journal is cut, and its last two entries stay in the journal.
+        # A snapshot is stored before the journal is truncated, and its last two entries stay in the journal.
         latest_first = 1 if snapshot is None else snapshot.previous[1]
         if first_index > latest_first:
             raise DataFolderError(

@@ -1,8 +1,8 @@
 """Checks whether a broker's process has ended, by opening a connection to its port.
 
 When a process has ended, its machine's kernel refuses connections to its port, so a refusal is a quick sign of a crash.
-A missing answer proves nothing, because the machine may be off, cut off or only slow. A firewall can refuse connections
-to a healthy broker too, so the safety of acknowledged records never depends on this probe.
+A missing answer proves nothing, because the machine may be off, isolated or only slow. A firewall can refuse
+connections to a healthy broker too, so the safety of acknowledged records never depends on this probe.
 """
 
 import asyncio

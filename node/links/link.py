@@ -1,4 +1,4 @@
-"""Decides when the link from this node to another one is cut, from the fate of its probes. Pure.
+"""Decides when the link from this node to another one is broken, from the fate of its probes. Pure.
 
 A probe that gets no answer in time is a *miss*, and is tried again on a new connection. The time is about a second, and
 it grows with the time that the last answers took, so that a narrow or full link is not taken for a broken one.
@@ -8,8 +8,8 @@ it grows with the time that the last answers took, so that a narrow or full link
     SILENT     after a miss. The other node may be dead, stalled or unreachable
     BROKEN        after three misses in a row, if its reports show that the other node was running during them
 
-Only a cut has consequences for replication. A node that is dead or stalled makes no reports, so its link stays silent,
-and its heartbeats decide what happens to it (`controller/liveness.py`).
+Only a break has consequences for replication. A node that is dead or stalled makes no reports, so its link stays
+silent, and its heartbeats decide what happens to it (`controller/liveness.py`).
 """
 
 from collections import deque
@@ -151,7 +151,7 @@ class Link:
         return was_known_to_run and had_started and still_runs
 
     def records_arrived(self) -> None:
-        """Notes that records have arrived from the other node, so that its link is full and not cut.
+        """Notes that records have arrived from the other node, so that its link is full and not broken.
 
         A full link drops packets, which can end a probe's connection, and may be too slow for a new one. The exception
         is a link that answers small probes quickly and loses large ones: the records may just have been small.
@@ -166,8 +166,8 @@ class Link:
     def other_link_returned(self, node: Node) -> None:
         """Begins the count of misses again, because after an outage the links return one by one.
 
-        Each link can do that once in a silence, so that one which flaps does not hide another one's cut. A link that is
-        already cut stays so, or its broker could get leaderships back (rule 38).
+        Each link can do that once in a silence, so that one which flaps does not hide another one's break. A link that
+        is already broken stays so, or its broker could get leaderships back (rule 38).
         """
         if self.state is LinkState.SILENT and node not in self._restarted_by:
             self._restarted_by.add(node)

@@ -139,7 +139,7 @@ class LinkProber:
     async def _wait_for_answer(self, attempts: list[_Attempt]) -> _Attempt | None:
         """Returns the oldest attempt that was answered, or None once the newest one is a miss.
 
-        An attempt that fails at once is a miss only after the shortest patience, so that a cut always takes its time.
+        An attempt that fails at once is a miss only after the shortest patience, so that a break always takes its time.
         """
         link = self._link
         began_ms = self._clock.monotonic_ms()
@@ -203,7 +203,7 @@ class LinkProber:
     async def _note_failure(self, address: str, code: grpc.StatusCode) -> None:
         """Notes whether the other machine has replied at all. gRPC has one code for a closed port and for silence."""
         if self._link.node.is_controller:
-            return  # only the check for being cut off needs to know, and it asks brokers
+            return  # only the check for being isolated needs to know, and it asks brokers
         if code is not grpc.StatusCode.UNAVAILABLE or await self._is_port_closed(address):
             self._link.refused()
         else:

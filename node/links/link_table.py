@@ -1,6 +1,6 @@
 """A node's table of links: what its own probes have found, what other nodes report, and whom to probe next. Pure.
 
-`link_watch.py` fills the table. The ISR, the elections, the followers' streams, the check for being cut off and the
+`link_watch.py` fills the table. The ISR, the elections, the followers' streams, the check for being isolated and the
 status all read it. docs/internals/failure-detection.md explains how they work together.
 
 Most links get a small probe at regular times. A link that something is waiting for is probed on demand, which is all
@@ -99,7 +99,7 @@ class LinkTable:
         if now_ms < self._wanted_until_ms.get(link.node, 0):
             interval_ms: float = FAST_INTERVAL_MS
         elif link.state is LinkState.BROKEN:
-            # Its broker may be fenced by now, and must not find an old cut in its way when it returns.
+            # Its broker may be fenced by now, and must not find an old break in its way when it returns.
             interval_ms = min(SLOW_INTERVAL_MS, self._intervals_ms.get(link.node, math.inf))
         elif link.node in self._intervals_ms:
             interval_ms = self._intervals_ms[link.node]
@@ -138,7 +138,7 @@ class LinkTable:
         link.answered(now_ms)
 
     def node_ran(self, now_ms: int) -> None:
-        """Notes that this node is running. After a stall, it forgets all misses that have not led to a cut."""
+        """Notes that this node is running. After a stall, it forgets all misses that have not led to a break."""
         if self._has_stalled(now_ms):
             self._running_since_ms = now_ms
             for link in self.links.values():
@@ -182,7 +182,7 @@ class LinkTable:
         return self._reports.report_of(node)
 
     def break_at_either_end(self, link: Link, now_ms: int) -> Failure | None:
-        """Returns the failed probes that have cut a link: this node's own, or those in a fresh report of the other."""
+        """Returns the failed probes that show a broken link: this node's own, or those in the other's fresh report."""
         if link.state is LinkState.BROKEN:
             return link.failure
         report = self.report_of(link.node)

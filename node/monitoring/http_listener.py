@@ -101,7 +101,7 @@ class HttpListener:
         return Address(address.host, port)
 
     async def stop(self) -> None:
-        """Stops listening. Responses that have begun are cut off."""
+        """Stops listening. Responses that have begun are aborted."""
         if self._server is not None:
             self._server.close()
 

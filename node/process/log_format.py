@@ -98,7 +98,8 @@ def should_log(record: logging.LogRecord) -> bool:
 
 
 class LineFormatter(logging.Formatter):
-    """Formats `time level node=<role>-<id> logger message`. Escapes control characters, and cuts very long messages.
+    """Formats `time level node=<role>-<id> logger message`. Escapes control characters, and truncates very long
+    messages.
 
     A traceback, which is the node's own text, follows on separate lines.
     """

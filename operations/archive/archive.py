@@ -170,7 +170,7 @@ class Archive:
         return [self.partition_of(topic, number).size_bytes() for number in range(topic.partitions)]
 
     def lacks_files(self, topic: ArchivedTopic) -> bool:
-        """Returns True if a backup has written more than is there, as in a copy of the directory that was cut short."""
+        """Returns True if a backup has written more than is there, as in a copy of the directory that was truncated."""
         return any(now < then for now, then in zip(self.sizes_bytes(topic), topic.sizes_bytes, strict=False))
 
     def partition(self, folder: str, partition: int) -> ArchivedPartition:

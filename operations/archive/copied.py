@@ -18,7 +18,7 @@ class Copied:
     skipped: list[str] = field(default_factory=list)
     """What could not be copied, and why. The next backup tries again."""
     renamed: dict[str, str] = field(default_factory=dict)
-    """Topics that were created again, or whose logs were cut back: the names that their old copies have now."""
+    """Topics that were created again, or whose logs were truncated: the names that their old copies have now."""
     deleted: list[str] = field(default_factory=list)
     """Topics that were deleted during the backup. It keeps what earlier ones have copied of them."""
     afresh: list[str] = field(default_factory=list)

@@ -134,7 +134,7 @@ async def _batches(
         except OffsetOutOfRangeError:
             earliest = (await admin.list_offsets({partition: EARLIEST}))[partition]
             if earliest is None or earliest.offset <= offset:
-                raise  # the log was cut back, which the next backup notices
+                raise  # the log was truncated, which the next backup notices
             on_missed(min(earliest.offset, wanted.stop) - offset)
             offset = earliest.offset
             continue

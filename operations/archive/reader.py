@@ -88,7 +88,7 @@ async def read_range(
         except OffsetOutOfRangeError:
             missed = await _follow_retention(consumer, {partition: ends[partition] for partition in left})
             if not missed:
-                raise  # the log was cut back, which the next backup notices
+                raise  # the log was truncated, which the next backup notices
             copied.missed += missed
         except CorruptRecordError as error:
             if (damaged := error.topic_partition) is None:

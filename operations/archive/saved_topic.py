@@ -91,7 +91,7 @@ class SavedTopic:
         chunk: list[Run] = []
         size_bytes = 0
         for run in self._runs(partition, max(since, self.offsets[partition].start)):
-            # Retries cut a log into short batches, which should not need a request each.
+            # Retries split a log into short batches, which should not need a request each.
             if chunk and run.are_retries != chunk[-1].are_retries:
                 size_bytes = (size_bytes or _size_bytes(chunk[0])) + _size_bytes(run)
                 if size_bytes <= BATCH_BYTES:

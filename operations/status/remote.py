@@ -4,7 +4,7 @@ Every broker and controller is asked directly. This reveals a broker that the ot
 at its advertised address. Controllers are often closed to clients; then the brokers pass on their responses. The active
 one also reports on brokers that accept Klamm's clients only from their own machine.
 
-A node may be cut off and know nothing new, so all responses are used, and the newest word on each thing counts.
+A node may be isolated and know nothing new, so all responses are used, and the newest word on each thing counts.
 """
 
 import asyncio

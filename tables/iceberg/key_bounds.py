@@ -16,7 +16,7 @@ pyiceberg 0.12.0 would then take the bounds of the other row groups for those of
 def bounds_properties(rows: pa.Table) -> dict[str, str]:
     """Returns the table properties with which to write these rows.
 
-    By default, Iceberg cuts bounds to 16 bytes, and those of an id are mostly the names of the key's fields.
+    By default, Iceberg truncates bounds to 16 bytes, and those of an id are mostly the names of the key's fields.
     """
     properties = {}
     for column in rows.schema:

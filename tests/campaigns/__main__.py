@@ -182,7 +182,7 @@ def _parser() -> argparse.ArgumentParser:
         action=argparse.BooleanOptionalAction,
         help="chaos, soak: use TLS, logins and ACLs; by default, the soak and half of the seeds of chaos do",
     )
-    add("--loopback", action="store_true", help="chaos: use no network namespaces, and so cut no links")
+    add("--loopback", action="store_true", help="chaos: use no network namespaces, and so break no links")
     add("--workers", type=int, metavar="N", help="chaos, soak: threads for each client library (default: 4 and 2)")
     add("--pace-ms", type=float, metavar="MS", help="chaos, soak: a thread's mean pause (default: 30 and 1000)")
     add("--s3", choices=SERVERS, help="bucket: the S3 server (default: Garage for even seeds, SeaweedFS for odd ones)")

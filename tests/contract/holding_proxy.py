@@ -1,4 +1,4 @@
-"""A proxy between Kafka clients and one broker that cuts connections, and can hold up a single request on its way.
+"""A proxy between Kafka clients and one broker that drops connections, and can hold up a single request on its way.
 
 The client of a request that is held up sees its connection closed, connects again and repeats the request. The broker
 sees nothing until the request is released. Then it comes over the old connection, as from a slow network.

@@ -1,5 +1,5 @@
-"""Producers of transaction protocol 1 whose connections are cut: no transaction is lost, and none ends with another's
-request."""
+"""Producers of transaction protocol 1 whose connections are dropped: no transaction is lost, and none ends with
+another's request."""
 
 import asyncio
 from collections.abc import Iterator

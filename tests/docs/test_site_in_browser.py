@@ -113,7 +113,7 @@ def faults_of_page(tab: Any, name: str, html: str) -> Iterator[str]:
             tab.wait_for_function(f"() => ({DIAGRAMS_ARE_DRAWN})() == {diagrams}")
         except playwright.TimeoutError:
             yield "a diagram is not drawn"
-    yield from (f"cut off: {text!r}" for text in tab.evaluate(CLIPPED))
+    yield from (f"clipped: {text!r}" for text in tab.evaluate(CLIPPED))
     height = tab.evaluate("document.documentElement.scrollHeight")
     is_file = name.startswith("repository/")  # a copy of a file that a page links to, such as tests/README.md
     if height > WHOLE_PAGES.get(name, HEIGHT_MAX) and not is_file:

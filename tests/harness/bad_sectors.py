@@ -1,4 +1,4 @@
-"""The unreadable parts of a simulated file: reading one gives EIO, until it is written again or cut off."""
+"""The unreadable parts of a simulated file: reading one gives EIO, until it is written again or truncated."""
 
 import errno
 import os

@@ -1,8 +1,8 @@
 """A broker's disk in memory, with a page cache and the faults of a real disk.
 
-`crash` is kill -9: written data stays. After `power_failure`, data that was not synced may be lost, torn or intact, and so
-may the names of files in folders that were not synced. With `sector_bytes`, each sector of that size may be old or new,
-so old data may lie before new data and behind it.
+`crash` is kill -9: written data stays. After `power_failure`, data that was not synced may be lost, torn or intact, and
+so may the names of files in folders that were not synced. With `sector_bytes`, each sector of that size may be old or
+new, so old data may lie before new data and behind it.
 """
 
 import asyncio
@@ -373,7 +373,7 @@ class FakeFileSystem:
             below = source + "/"
             folders = {source, *[path for path in self.folders.copy() if path.startswith(below)]}
             self.folders -= folders
-            for path in folders:  # a new folder with this name must not get their files in a power cut
+            for path in folders:  # a new folder with this name must not get their files in a power failure
                 self._durable_names.pop(path, None)
             self.folders |= {target + path[len(source) :] for path in folders}
             for path in [path for path in self.files.copy() if path.startswith(below)]:

@@ -5,7 +5,7 @@ from klamm.broker.replication.rules.follower import SetAsideFirst
 
 
 class InlineConflicts:
-    """Remembers what guards ask for. Records count as set aside at once, so the next answer of the leader cuts them."""
+    """Remembers what guards ask for. Records count as set aside at once, so the leader's next answer truncates them."""
 
     def __init__(self) -> None:
         self.told: list[ReplicaGuard] = []

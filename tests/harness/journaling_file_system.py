@@ -1,7 +1,7 @@
 """A disk in memory that keeps changes of names in order, as ext4, XFS and others do with their journals.
 
-After a power cut, `FakeFileSystem` has some of the new names, and all that were removed. Here, each folder is as it was
-at some moment since it was synced: all changes of names up to then are there, also removals, and no later one.
+After a power failure, `FakeFileSystem` has some of the new names, and all that were removed. Here, each folder is as it
+was at some moment since it was synced: all changes of names up to then are there, also removals, and no later one.
 """
 
 from collections import defaultdict
@@ -14,7 +14,7 @@ type _Change = tuple[tuple[str, _File | None], ...]
 
 
 class JournalingFileSystem(FakeFileSystem):
-    """Set `in_order` to False to make a power cut like that of a `FakeFileSystem`."""
+    """Set `in_order` to False to make a power failure like that of a `FakeFileSystem`."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -98,7 +98,7 @@ def _value(hint: Any, random: Random, choices: _Choices) -> Any:
 
 
 def hostile(data: bytes, random: Random, count: int) -> Iterator[bytes]:
-    """Damaged versions of a message: cut short, changed, with false lengths and counts, or with extra bytes."""
+    """Damaged versions of a message: truncated, changed, with false lengths and counts, or with extra bytes."""
     for _ in range(count):
         place = random.randrange(len(data) + 1)
         match random.randrange(5):

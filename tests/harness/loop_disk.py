@@ -1,5 +1,5 @@
-"""A real ext4 file system in an image file, whose power a test can cut. Use it only where `in_own_network` has made
-the mounts private.
+"""A real ext4 file system in an image file, whose power a test can turn off. Use it only where `in_own_network` has
+made the mounts private.
 
 As a program, it fails if this machine cannot mount such an image. Without that check, the tests would only be skipped.
 """
@@ -85,4 +85,4 @@ def loop_disk_obstacle() -> str | None:
 
 
 if __name__ == "__main__" and (reason := loop_disk_obstacle()):
-    sys.exit(f"THE POWER OF A DISK CANNOT BE CUT HERE: {reason}")
+    sys.exit(f"THE POWER OF A DISK CANNOT BE TURNED OFF HERE: {reason}")

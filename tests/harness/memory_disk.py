@@ -1,7 +1,8 @@
 """A controller's disk in memory, which can fail during a write and lose data that was not synced.
 
-`kill` is kill -9: written data stays, because the kernel has it. `lose_power` is a power cut: each sector written since
-the last sync may be lost or kept, but is never half written. `crash_after` chooses the last operation before a crash.
+`kill` is kill -9: written data stays, because the kernel has it. `lose_power` is a power failure: each sector written
+since the last sync may be lost or kept, but is never half written. `crash_after` chooses the last operation before a
+crash.
 """
 
 import errno

@@ -155,7 +155,7 @@ class ReplicatedStateLog:
         if broker == self.leader or replica.epoch != self.epoch or leader.leads_in != self.epoch:
             return
         same = _common(replica, leader)
-        assert same >= replica.high_watermark or broker not in self.isr, "a committed batch was cut off"
+        assert same >= replica.high_watermark or broker not in self.isr, "a committed batch was truncated"
         del replica.batches[same:]
         replica.batches.extend(leader.batches[same : same + 1])
         replica.high_watermark = min(leader.high_watermark, len(replica.batches))

@@ -115,7 +115,7 @@ async def fetch(
 
 
 def isolate(cluster: ReplicaWorld, number: int, *others: int) -> None:
-    """Cuts the links between this broker and the others, without ending their streams."""
+    """Breaks the links between this broker and the others, without ending their streams."""
     for other in others:
         cluster.break_link(number, other, break_streams=False)
 

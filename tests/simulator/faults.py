@@ -1,8 +1,8 @@
 """The faults of a run: each does one thing to a world, and none exceeds what the cluster promises to survive.
 
 In a run without syncs, acked records may be lost if all replicas of a partition lose power, as with Kafka. So there,
-power cuts spare the last broker that holds the data. A fault that lacks its target, such as a stopped broker to start,
-does nothing and says so.
+power failures spare the last broker that holds the data. A fault that lacks its target, such as a stopped broker to
+start, does nothing and says so.
 """
 
 import asyncio
@@ -183,7 +183,7 @@ def _may_lose_its_disk(world: ClusterWorld, victim: BrokerNode) -> bool:
 
 
 def power_broker(world: ClusterWorld, random: Random) -> None:
-    """Cuts a broker's power. Without syncs, it may lose acked records that another ISR member still has (rule 19)."""
+    """Turns off a broker's power. Without syncs, it may lose acked records that another ISR member has (rule 19)."""
     found = [each for each in running(world.brokers) if world.unsynced is None or _may_lose_its_disk(world, each)]
     if found:
         broker = random.choice(found)
@@ -193,7 +193,7 @@ def power_broker(world: ClusterWorld, random: Random) -> None:
 
 
 def stop_and_power(world: ClusterWorld, random: Random) -> None:
-    """Stops a broker with SIGTERM, and cuts the power after its clean exit: all its data is on the disk by then."""
+    """Stops a broker with SIGTERM, and turns off the power after its clean exit: all its data is on disk by then."""
     found = [broker for broker in running(world.brokers) if broker.serving]
     if found:
         broker = random.choice(found)
@@ -216,7 +216,7 @@ def power_controller(world: ClusterWorld, random: Random) -> None:
 
 
 def power_all(world: ClusterWorld, _: Random) -> None:
-    """Cuts the power of all machines, also of those whose process is down. Brokers without syncs are only killed."""
+    """Turns off all machines, also those whose process is down. Brokers without syncs are only killed."""
     for controller in world.controllers.values():
         controller.fail_power()
     for broker in world.brokers.values():
@@ -253,7 +253,7 @@ def isolate(world: ClusterWorld, random: Random) -> None:
 
 
 def cut_controllers(world: ClusterWorld, random: Random) -> None:
-    """Cuts a leading broker off from all controllers; it still reaches its followers."""
+    """Isolates a leading broker from all controllers; it still reaches its followers."""
     victim = _some_leader(world, random)
     for controller in world.controllers.values():
         _break_both(world, victim, controller)
@@ -268,7 +268,7 @@ def _left_behind(world: ClusterWorld) -> BrokerNode | None:
 
 
 def leave_behind(world: ClusterWorld, random: Random) -> None:
-    """Cuts a leader off from all other nodes and from the clients. Another leader takes over without its knowledge."""
+    """Isolates a leader from all other nodes and from the clients. Another leader takes over without its knowledge."""
     victim = _some_leader(world, random)
     for other in world.nodes:
         if other is not victim:
@@ -279,7 +279,7 @@ def leave_behind(world: ClusterWorld, random: Random) -> None:
 
 
 def turn_back(world: ClusterWorld, _: Random) -> None:
-    """Lets clients reach the broker that was cut off, and no other broker."""
+    """Lets clients reach the broker that was isolated, and no other broker."""
     if (victim := _left_behind(world)) is None:
         return
     world.transcript.note(f"turn_back {victim.name}")
@@ -299,11 +299,11 @@ def ring(world: ClusterWorld, random: Random) -> None:
         for place, node in enumerate(order):
             if len(order) > 2 and half:
                 _break_both(world, node, order[(place + half) % len(order)])
-                break  # with three nodes one cut makes the ring
+                break  # with three nodes one break makes the ring
 
 
 def cut_client(world: ClusterWorld, random: Random) -> None:
-    """Cuts a client off from some of the brokers, in one direction or both."""
+    """Isolates a client from some of the brokers, in one direction or both."""
     if found := world.clients():
         client = random.choice(found)
         for broker in random.sample(list(world.brokers.values()), random.randint(1, len(world.brokers))):
@@ -333,7 +333,7 @@ def strand_controllers(world: ClusterWorld, random: Random) -> None:
 
 
 def cut_brokers(world: ClusterWorld, _: Random) -> None:
-    """Cuts all brokers off from one another, and from nobody else: nothing is replicated."""
+    """Isolates all brokers from one another, and from nobody else: nothing is replicated."""
     for one, other in itertools.combinations(world.brokers.values(), 2):
         _break_both(world, one, other)
 
@@ -425,14 +425,14 @@ def lose_large(world: ClusterWorld, random: Random) -> None:
 
 
 def cut_active_from_brokers(world: ClusterWorld, random: Random) -> None:
-    """Cuts the active controller off from some brokers. They still reach the other controllers."""
+    """Isolates the active controller from some brokers. They still reach the other controllers."""
     if (active := _active(world)) is not None:
         hosts = [broker.host for broker in world.brokers.values()]
         _break_links(world, _links(active.host, random.sample(hosts, random.randint(1, len(hosts))), random))
 
 
 def cut_each_controller(world: ClusterWorld, random: Random) -> None:
-    """Cuts each controller off from another broker, so that none of them reaches all."""
+    """Isolates each controller from another broker, so that none of them reaches all."""
     brokers = random.sample(list(world.brokers.values()), len(world.controllers))
     for controller, broker in zip(world.controllers.values(), brokers, strict=True):
         _break_links(world, _links(controller.host, [broker.host], random))
@@ -549,7 +549,7 @@ def uneven(world: ClusterWorld, _: Random) -> None:
 
 
 def cut_one_follower(world: ClusterWorld, _: Random) -> None:
-    """Cuts one partition's leader off from its followers. Other followers still get the other partition, if there are
+    """Isolates one partition's leader from its followers. Other followers still get the other partition, if there are
     any. Both partitions receive many records at the same time."""
     topic = image_of(world).topics.get("t")
     if topic is not None and (leader := topic.partitions[0].leader) is not None:
@@ -613,7 +613,7 @@ def _leader(world: ClusterWorld, random: Random) -> BrokerNode | None:
 
 
 def cut_leader_off(world: ClusterWorld, random: Random) -> None:
-    """Cuts a leader off from the other brokers; the controllers still reach it."""
+    """Isolates a leader from the other brokers; the controllers still reach it."""
     if (leader := _leader(world, random)) is not None:
         for other in world.brokers.values():
             if other is not leader:

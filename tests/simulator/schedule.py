@@ -85,7 +85,7 @@ SCRIPTS: Final[Mapping[str, tuple[tuple[int, str], ...]]] = {
     # A leader's ISR change is in flight while the controllers change the partition.
     "stale_isr": ((0, "slow_leader"), (50, "cut_leader_off"), (250, "reassign"), (200, "reassign"), (200, "reassign"),
                   (0, "reconnect")),
-    # Answers arrive out of order, and then not at all: one partition's follower is cut off, the other's is not.
+    # Answers arrive out of order, and then not at all: one partition's follower is isolated, the other's is not.
     "one_slow": ((0, "uneven"), (500, "cut_one_follower"), (150, "reset_clients"), (100, "reset_clients"),
                  (50, "reconnect"),
                  (150, "calm")),
@@ -207,7 +207,7 @@ class Plan:
     memory_limit_mib: int | None = None
     """The memory limit of each broker."""
     unsynced: str | None = None
-    """The topic that does not sync its records, or `ALL_TOPICS`. Without one, a power cut excuses no loss."""
+    """The topic that does not sync its records, or `ALL_TOPICS`. Without one, a power failure excuses no loss."""
     sync_delays_ms: tuple[float, ...] = (0.0,)
     """Each sync that a client waits for takes one of these times."""
 
@@ -305,7 +305,7 @@ def draw(seed: int, prefer: tuple[str, ...] = ()) -> Plan:
 
 
 def with_unset_lag_time(plan: Plan) -> Plan:
-    """Lets leaders drop a follower early if its link is cut, which they do only while the lag time is not set."""
+    """Lets leaders drop a follower early if its link is broken, which they do only while the lag time is not set."""
     return replace(plan, broker_settings={key: value for key, value in plan.broker_settings.items() if key != LAG_TIME})
 
 

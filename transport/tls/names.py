@@ -115,7 +115,7 @@ def _encoded_value(attribute: x509.NameAttribute[Any]) -> bytes:
 def der_elements(data: bytes) -> list[bytes]:
     """Returns the contents of the DER elements that follow each other in `data`.
 
-    :raises ValueError: one is cut off
+    :raises ValueError: one is truncated
     """
     contents = []
     while data:

@@ -267,7 +267,7 @@ class AdvanceFiles:
     """Keeps the advances in files, so that they hold for a broker that restarts, or was down or paused at the time.
 
     All brokers share one file beside the control socket. That file is removed when the whole cluster stops, so each has
-    a copy in its log folder, too. Neither is synced: a test cluster need not survive a power cut.
+    a copy in its log folder, too. Neither is synced: a test cluster need not survive a power failure.
     """
 
     def __init__(self, shared_folder: Path, own_folder: Path) -> None:

@@ -18,7 +18,7 @@ from .stored_records import StoredPartition
 logger = logging.getLogger(__name__)
 
 BATCH_BYTES: Final = 512 * 1024
-"""Changes are cut into batches of at most this size. The largest snapshot of a leader takes less."""
+"""Changes are split into batches of at most this size. The largest snapshot of a leader takes less."""
 
 
 def append(

@@ -27,7 +27,7 @@ from .offset_checkpoints import CheckpointedOffsets, OffsetCheckpoints
 logger = logging.getLogger(__name__)
 
 _ATTEMPTS: Final = 3
-"""Each is void if a log was deleted or cut while it was written. The next checkpoint comes within seconds."""
+"""Each is void if a log was deleted or truncated while it was written. The next checkpoint comes within seconds."""
 
 _TRUNCATION_WAIT_MS: Final = 5_000
 """How long the checkpoints stay low for a truncation that was prepared. It never comes if the leader has changed."""
@@ -73,7 +73,7 @@ class Checkpointer:
 
     async def checkpoint(self) -> bool:
         """Writes what has changed of recovery points, log starts and high watermarks. Returns False if logs were
-        deleted or cut all the time, so that the next attempt must do it.
+        deleted or truncated all the time, so that the next attempt must do it.
 
         Callers that wait at the same time share one write.
 
@@ -102,12 +102,12 @@ class Checkpointer:
             for log in logs:
                 self._note(log)
                 await time_slice.pause()
-            await time_slice.end()  # logs that are being cut at this moment would otherwise outdate the write at once
+            await time_slice.end()  # logs that are being truncated now would otherwise outdate the write at once
         except BaseException:
             self._uncommitted.update(dict.fromkeys(logs))  # so that the next round visits the rest
             raise
         for _ in range(_ATTEMPTS):
-            # Nothing is awaited from here to the write, so no log can be cut unnoticed.
+            # Nothing is awaited from here to the write, so no log can be truncated unnoticed.
             for log in self._take_changed():
                 self._note(log)
             truncations = dict(self._truncations)
@@ -209,7 +209,7 @@ class Checkpointer:
     def write_now(self, log: CheckpointedLog) -> None:
         """Writes the checkpoints at once, unless they have this log's start and promise no more than it holds.
 
-        This is needed after committed or compacted records were cut off, so that a restart does not take what comes
+        This is needed after committed or compacted records were truncated, so that a restart does not take what comes
         next for such records, and after the log start moved, so that a restart does not show deleted records again.
         Blocks.
 
@@ -232,12 +232,12 @@ class Checkpointer:
         )
 
     def lower(self, log: CheckpointedLog) -> None:
-        """Lowers the checkpoints before flushed records are cut off, or others are written below an old log start,
+        """Lowers the checkpoints before flushed records are truncated, or others are written below an old log start,
         which would hide them.
 
         This lowers the recovery points of all logs to their high watermarks: when a broker fails, thousands of logs are
-        cut at once, and only an unclean election cuts one below its high watermark. The next checkpoint raises them
-        again. Blocks.
+        truncated at once, and only an unclean election truncates one below its high watermark. The next checkpoint
+        raises them again. Blocks.
 
         :raises OSError: the disk failed.
         """

@@ -8,7 +8,7 @@ data is: recovery begins at offset 0, a log at its first segment, and the high w
 start. The files are written every few seconds if anything changed, and at a clean stop.
 
 As in Kafka, the files identify logs by name only. A new log must not inherit the offsets of a deleted one with the same
-name: an old log start would cut off its records. `names` tells whether a file still mentions a name.
+name: an old log start would drop its records. `names` tells whether a file still mentions a name.
 """
 
 import logging

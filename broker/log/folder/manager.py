@@ -170,7 +170,7 @@ class LogManager:
             previous_broker_epoch = read_clean_shutdown(file_system, folder)
             run_marker = RunMarker(file_system, folder)
             marked = run_marker.read()
-            # There is no marker while recovery cuts the logs. If it is killed, the next start must not trust them.
+            # There is no marker while recovery truncates the logs. If it is killed, the next start must not trust them.
             run_marker.take(is_synced=previous_broker_epoch is not None or not marked.may_be_unsynced)
             remove_clean_shutdown(file_system, folder)  # this syncs the removal of both
             marked_epoch = marked.broker_epoch

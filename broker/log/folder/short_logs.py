@@ -57,7 +57,7 @@ def find_short_logs(
         if key is not None and (facts is None or facts.topic_id == key.topic_id):
             continue
         committed = known.committed(name)
-        if recovery_point or committed or not clean:  # closing does not sync an empty log, so a power cut may take it
+        if recovery_point or committed or not clean:  # closing syncs no empty log, so a power failure may take it
             short_logs[name] = ShortLog("its folder is missing", None if facts is None else facts.topic_id, committed)
     for name, reason in unusable.items():
         is_end_unknown = name not in known.high_watermarks

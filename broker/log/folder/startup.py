@@ -198,8 +198,8 @@ class Startup:
             self._checkpointer.files.forget_cleaned()
 
     def _check_nothing_is_missing(self, known: CheckpointedOffsets, set_aside: dict[TopicPartition, str]) -> None:
-        """Checks what a marker promises: that the logs are as the checkpoints say, and that recovery did not cut them
-        (rule 19).
+        """Checks what a marker promises: that the logs are as the checkpoints say, and that recovery did not truncate
+        them (rule 19).
 
         If that is not so, the last stop counts as unclean. Then the controller removes this broker from every ISR, and
         elects it only after it has compared the logs.

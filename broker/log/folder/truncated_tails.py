@@ -1,4 +1,4 @@
-"""Sets aside what recovery cuts off a log, because it may be the last copy of committed records (rule 40).
+"""Sets aside what recovery removes from a log, because it may be the last copy of committed records (rule 40).
 
 The copy is a folder like those of `set_aside.py`, which lists it and drops it if newer ones need the space.
 """
@@ -24,7 +24,7 @@ def set_aside_tail(
 ) -> None:
     """Returns when the copy is on disk. Without room for it, that is only logged: the broker must start.
 
-    The same tail is copied only once, even if a start is killed before it can cut the log.
+    The same tail is copied only once, even if a start is killed before it can truncate the log.
     """
     name = place.topic_partition
     size_bytes = sum(segment.size for segment in tail.segments) - tail.position

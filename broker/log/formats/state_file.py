@@ -2,8 +2,8 @@
 
 The file has two slots of 512 bytes, with the same content and a checksum. They begin 4,096 bytes apart, so they lie in
 different sectors on any disk. The file is created with the log and only overwritten in place, so a write needs no free
-space. A disk writes one sector at a time, so a power cut can tear at most one slot. The other then holds the old state
-or the new one, and both are valid until the write has been synced. Kafka ignores the file.
+space. A disk writes one sector at a time, so a power failure can tear at most one slot. The other then holds the old
+state or the new one, and both are valid until the write has been synced. Kafka ignores the file.
 
 Btrfs and ZFS never overwrite in place, so on a full disk of theirs, compaction waits for free space.
 """

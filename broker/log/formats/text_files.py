@@ -61,7 +61,7 @@ def read_offsets(file_system: FileSystem, path: str) -> dict[TopicPartition, Off
 
 
 def write_epochs(file_system: FileSystem, path: str, entries: Iterable[EpochEntry], *, sync: bool = True) -> None:
-    """Writes one `epoch start-offset` per line. Without `sync`, only a later sync protects it from a power cut."""
+    """Writes one `epoch start-offset` per line. Without `sync`, only a later sync protects it from a power failure."""
     write_file_atomically(file_system, path, _encode_epochs(entries), sync=sync)
 
 

@@ -149,7 +149,7 @@ def decide(facts: Facts) -> Verdict:
             return Verdict.REBUILD
         case FrontFacts(kept_power=True) | FrontFacts(is_synced=True):
             return Verdict.TRUST
-        # A power cut may have left holes among these batches.
+        # A power failure may have left holes among these batches.
         case FrontFacts():
             return Verdict.REBUILD
 
@@ -159,7 +159,7 @@ def decide(facts: Facts) -> Verdict:
         # Only the name of an empty file says that the log went on. A log that only seems long must not win an election.
         case DamageFacts(is_last=True, is_end_known=False):
             return Verdict.TRUNCATE
-        # A power cut has left a hole. It is worth a repair only for the sake of committed records after it.
+        # A power failure has left a hole. It is worth a repair only for the sake of committed records after it.
         case DamageFacts(is_unsynced=True, is_bit_flip=False, is_last=True):
             return Verdict.TRUNCATE
         case DamageFacts(is_unsynced=True, is_bit_flip=False, committed_may_follow=False):

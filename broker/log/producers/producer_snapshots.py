@@ -136,7 +136,7 @@ class ProducerSnapshots:
             if states.has_aged and end_offset in self._offsets:
                 # Not in place: if the segments were deleted, this file is all that is known of their producers.
                 write_file_atomically(self._file_system, self.path(end_offset), states.encode(with_idle_times=True))
-                if end_offset in self._unsynced:  # a power cut must not bring back the file that it has replaced
+                if end_offset in self._unsynced:  # a power failure must not bring back the file that it has replaced
                     self._file_system.sync_folder(self._folder)
             elif not self.is_synced_at(end_offset):
                 self.write(states, sync=True)
@@ -381,8 +381,8 @@ class ProducerSnapshots:
 def _most_spare(offsets: list[int]) -> int:
     """Chooses a snapshot to remove between the first of these offsets and the last.
 
-    It is the one whose neighbours are closest to each other, measured by how far away the end is. So a cut reads about
-    as much as it takes away.
+    It is the one whose neighbours are closest to each other, measured by how far away the end is. So a truncation reads
+    about as much as it takes away.
     """
     end = offsets[-1]
     return max(range(len(offsets) - 2), key=lambda index: (end - offsets[index + 2]) / (end - offsets[index]))

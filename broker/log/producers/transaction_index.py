@@ -228,7 +228,7 @@ class TransactionIndex:
             self._note(markers, data)
 
     def load_front(self, end_offset: int, checksum: int) -> None:
-        """Reads the entries of the markers below `end_offset`, and cuts off the rest of the file, which may be torn.
+        """Reads the entries of the markers below `end_offset`, and truncates the rest of the file, which may be torn.
 
         :raises CorruptFileError: these entries do not have this checksum; the file stays as it is.
         :raises OSError: the disk failed.

@@ -9,7 +9,7 @@ folder's checkpoint, which knows the latest epoch as of a few seconds ago.
     the first batch, unless its epoch ends with it   the batch         it gets the epoch of the checkpoint
     one batch otherwise                              the checkpoint    it is rebuilt
     the checkpoint lacks a committed epoch           the checkpoint    it is rebuilt
-    unsynced batches after a power cut               unknown           the log is cut there (rule 18)
+    unsynced batches after a power failure               unknown           the log is truncated there (rule 18)
 
 The last kind may be the rest of a truncation, whose old batches have come back between or after new ones. If only the
 last batch is in doubt, the lower epoch is taken: a leader then has the batch truncated and copied again.
@@ -118,8 +118,8 @@ def decide_epochs(
     """Decides which leader epochs are right, by comparing the batches with the checkpoint.
 
     `checkpoint` is None if it is missing, empty or torn. `latest` and `committed`, the end of the committed records,
-    are from the folder's checkpoint. A power cut may have hit the batches from `unsynced_from` on. The epochs of `runs`
-    are corrected in place. `damaged` is what the headers of damaged batches say.
+    are from the folder's checkpoint. A power failure may have hit the batches from `unsynced_from` on. The epochs of
+    `runs` are corrected in place. `damaged` is what the headers of damaged batches say.
     """
     judge = _Judge(runs, checkpoint, latest, committed)
     if checkpoint is not None and all(map(judge.agrees, runs)):

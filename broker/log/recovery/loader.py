@@ -5,14 +5,14 @@ A start has four steps. `start_table.py` makes the decisions in each of them.
 1. `file_check.py` sets wrong segments aside, and finds those that need not be read.
 2. The other segments are read batch by batch, and their small files are rebuilt (rule 40). If the front of a segment
    has a summary that can be trusted, only the batches after it are read.
-3. Each damaged range is either left for a repair (rule 39), or the log is cut there (rule 18). What is cut off is set
-   aside, unless it is only a half-written batch.
+3. Each damaged range is either left for a repair (rule 39), or the log is truncated there (rule 18). What is truncated
+   is set aside, unless it is only a half-written batch.
 4. The epochs, the producers and the state file are made to match the batches that are left.
 
 If a sync may have failed, the batches beyond the recovery point are then written again (`unsynced_tail.py`).
 
-A log that was cut may be short, so the broker reports its last stop as unclean (rule 19). The exception is the
-half-written end that a power cut leaves after a run that synced all it acknowledged.
+A log that was truncated may be short, so the broker reports its last stop as unclean (rule 19). The exception is the
+half-written end that a power failure leaves after a run that synced all it acknowledged.
 """
 
 import logging
@@ -70,7 +70,7 @@ class LogPlace:
 
 
 class Tail(NamedTuple):
-    """What recovery is about to cut off: the first of these segments from `position` on, and the others."""
+    """What recovery is about to truncate: the first of these segments from `position` on, and the others."""
 
     segments: Sequence[Segment]
     position: int
@@ -175,7 +175,7 @@ class LogLoader:
             self._aborted,
             start,
             end,
-            end if ranges else recovery_point,  # or a later start might take the damage for that of a power cut
+            end if ranges else recovery_point,  # or a later start might take the damage for that of a power failure
             self._state,
             self._shortening if self._may_lack_acked_records else None,
             self._epochs.is_owed,
@@ -277,7 +277,8 @@ class LogLoader:
         last_run = self._last_run
         state = self._state
         marked = state.stored.log_start_offset
-        # The epoch checkpoint is cut whenever the log start moves, so it may be ahead of the directory's checkpoint.
+        # The epoch checkpoint is truncated whenever the log start moves, so it may be ahead of the directory's
+        # checkpoint.
         by_epochs = max((entry.start_offset for entry in self._epochs.on_disk[:1]), default=0)
         known: int | None = last_run.log_start_offset
         has_witness = known is not None or self._check.stored is not None or bool(self._epochs.on_disk)
@@ -313,7 +314,7 @@ class LogLoader:
         return segment
 
     def _recover(self) -> EpochVerdict:
-        """Goes through the segments, cuts the log where it ends, and returns what its epochs are."""
+        """Goes through the segments, truncates the log where it ends, and returns what its epochs are."""
         segments = self._segments
         tail = None
         for index, segment in enumerate(segments):
@@ -420,7 +421,7 @@ class LogLoader:
     # -- damage
 
     def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
-        """Returns the range at which the log must be cut, among those that no intact batch follows."""
+        """Returns the range at which the log must be truncated, among those that no intact batch follows."""
         intact_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
         end_offset = self._end_offset if tail is None else tail.first_offset
         if end_offset <= intact_to:
@@ -439,13 +440,13 @@ class LogLoader:
         )
 
     def _ends_log(self, damage: DamagedRange, *, is_last: bool = False, is_end_known: bool = True) -> bool:
-        """Returns True if the log must be cut at this damage."""
+        """Returns True if the log must be truncated at this damage."""
         segment = next(segment for segment in self._segments if segment.base_offset == damage.segment)
         offsets = range(damage.first_offset, damage.end_offset)
         committed = self._last_run.committed
         is_unsynced = self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
         if offsets and damage.end_offset <= self._start:
-            is_unsynced = False  # a power cut may bring back some of the segments that retention has deleted
+            is_unsynced = False  # a power failure may bring back some of the segments that retention has deleted
         expected = offsets if self._check.gaps_end is None else None
         facts = DamageFacts(
             has_offsets=bool(offsets),
@@ -473,7 +474,7 @@ class LogLoader:
         damage = f"{segment.path} had a wrong leader epoch in the batch at offset {run.base_offset}"
         self._storage.note_rebuilt(damage, "the other batches and the checkpoint")
 
-    # What is cut off must not return after a power cut: old batches might follow new ones then, or lie below the
+    # What is truncated must not return after a power failure: old batches might follow new ones then, or lie below the
     # recovery point, where nobody checks them.
 
     def _truncate_files(self, base_offset: int, position: int, end_offset: int, reason: str) -> None:
@@ -516,7 +517,7 @@ class LogLoader:
         uncertain_from: int | None = None,
         may_be_unsynced: bool = False,
     ) -> None:
-        """Notes that the log was longer. `may_be_unsynced` is True if a power cut during an append explains that."""
+        """Notes that the log was longer. `may_be_unsynced` is True if a power failure in an append explains that."""
         if not (may_be_unsynced and self._last_run.synced_acks and self._unsynced_from is not None):
             self._may_lack_acked_records = True
         if self._shortening is None:

@@ -64,7 +64,7 @@ def load_log(
     set_aside: Callable[[LogPlace, Tail], None] | None = None,
     files: LogFiles | None = None,
 ) -> PartitionLog:
-    """Opens the log in `place.directory`. `set_aside` is called before records are cut off.
+    """Opens the log in `place.directory`. `set_aside` is called before records are truncated.
 
     :raises OSError: the disk failed.
     """

@@ -41,7 +41,7 @@ class ScannedSegment:
     aborts_unknown_from: int | None = None  # damage has hidden batches of transactions that may end here
 
     def truncate_at(self, end_offset: int) -> None:
-        """Forgets the damage and the aborted transactions from `end_offset` on, where recovery has cut the log."""
+        """Forgets the damage and the aborted transactions from `end_offset` on, where recovery truncated the log."""
         self.ranges = [damaged for damaged in self.ranges if damaged.first_offset < end_offset]
         self.aborts = [marker for marker in self.aborts if marker.offset < end_offset]
 
@@ -81,8 +81,8 @@ class SegmentRecovery:
     ) -> None:
         """Prepares the recovery of a log's segments.
 
-        No gap reaches past `gaps_end`; None if there are none. A power cut may have hit the batches and snapshots from
-        `unsynced_from` on.
+        No gap reaches past `gaps_end`; None if there are none. A power failure may have hit the batches and snapshots
+        from `unsynced_from` on.
         """
         self._segments = segments
         self._snapshots = snapshots

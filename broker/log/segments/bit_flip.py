@@ -1,6 +1,6 @@
-"""Tells a batch with a flipped bit from one that a power cut has left half written. Pure.
+"""Tells a batch with a flipped bit from one that a power failure has left half written. Pure.
 
-A power cut loses whole sectors. If one bit explains a wrong CRC, all sectors of the batch have reached the disk.
+A power failure loses whole sectors. If one bit explains a wrong CRC, all sectors of the batch have reached the disk.
 """
 
 from typing import Final

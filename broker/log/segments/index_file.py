@@ -171,7 +171,7 @@ class IndexFile:
         self._checksum = checksum
 
     def load_front(self, size: int, checksum: int) -> None:
-        """Loads the first `size` bytes of the file, which a summary describes, and cuts off the later entries.
+        """Loads the first `size` bytes of the file, which a summary describes, and truncates the later entries.
 
         :raises CorruptFileError: the file is missing, or begins with other entries.
         :raises OSError: the disk failed.

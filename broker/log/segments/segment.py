@@ -173,7 +173,7 @@ class Segment:
             self._created_ms = min(self._created_ms, status.modified_ms)
 
     def file_ends_at(self, size: int) -> None:
-        """Notes the size of a file that was cut or copied, or has damage after the last batch that was noted."""
+        """Notes the size of a file that was truncated or copied, or has damage after the last batch that was noted."""
         self.size = size
 
     def descriptor(self) -> int:
@@ -448,7 +448,7 @@ class Segment:
         except CorruptFileError, OSError:
             return {}
 
-    # -- cutting and deleting
+    # -- truncating and deleting
 
     def truncate_at(self, position: int, end_offset: int) -> None:
         """Truncates the file at `position`. The remaining batches end at `end_offset`."""

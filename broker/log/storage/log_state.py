@@ -315,7 +315,7 @@ class LogState:
         """Notes whether a truncation has yet to be synced.
 
         A truncation does not wait for the disk. If the process is killed before the next flush, this tells the next one
-        to sync it. A failure is only logged, because it matters only if a kill and a power cut follow soon.
+        to sync it. A failure is only logged, because it matters only if a kill and a power failure follow soon.
         """
         if is_pending != self.stored.truncation_pending and not self._storage.closed:
             try:
@@ -326,7 +326,7 @@ class LogState:
     def log_was_emptied(self) -> None:
         """Forgets what was known about the old records. Gaps stay allowed, because the next records may have some."""
         stored = self.stored
-        # Without the sync, a power cut could bring back removed segments, and nothing would explain their gaps.
+        # Without the sync, a power failure could bring back removed segments, and nothing would explain their gaps.
         if stored.cleaned_by > 0:
             self._storage.file_system.sync_folder(self._storage.directory)
         emptied = stored._replace(

@@ -4,7 +4,7 @@ Neither a killed process nor a machine that lost power leaves a clean-shutdown m
 nothing from a log, because the kernel has everything that was written. The system's boot id tells the two apart: if it
 is the same as when the broker registered, the machine was not off, and the log is intact.
 
-The flag "synced" says that the run has synced all that it acknowledged. Then a power cut takes nothing that anybody
+The flag "synced" says that the run has synced all that it acknowledged. Then a power failure takes nothing that anybody
 relies on either, and the boot id does not matter. The flag is cleared on disk before any log acknowledges without a
 sync. A run that begins with unsynced records of the last one in the page cache has none.
 
@@ -133,7 +133,7 @@ class RunMarker:
     def _remove(self) -> None:
         try:
             self._unlink_or_empty()
-            if self._flagged_epoch is not None:  # without the flag, a power cut voids the marker in any case
+            if self._flagged_epoch is not None:  # without the flag, a power failure voids the marker in any case
                 self._file_system.sync_folder(self._folder)
                 self._flagged_epoch = None
         except OSError as error:

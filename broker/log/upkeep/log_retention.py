@@ -1,7 +1,7 @@
 """Applies retention to a log. `retention.py` decides which segments have expired.
 
 There are two steps, with a checkpoint between them: `pass_expired_segments` moves the log start, and
-`delete_expired_segments` removes the files. After a power cut, a deleted segment may reappear while later ones stay
+`delete_expired_segments` removes the files. After a power failure, a deleted segment may reappear while later ones stay
 deleted. Recovery would treat the gap as damage, unless the checkpoint shows that it is below the log start.
 
 Nothing is deleted before the topic's settings are known. If the log start has moved, the caller tells the replica.
@@ -84,7 +84,7 @@ def _keep_producers(log: PartitionLog, count: int) -> int:
     snapshot covers. Only those may be deleted.
 
     Clients can still read the deleted records from the bucket, so retries of them must still be recognized (rule 17).
-    If a power cut has damaged a segment's snapshot, the segment stays until the next one expires.
+    If a power failure has damaged a segment's snapshot, the segment stays until the next one expires.
     """
     snapshots = log.snapshots
     ends = log.segments.ends(log.log_end_offset)

@@ -1,4 +1,4 @@
-"""What a follower asks of the checkpoints before and after it cuts its log; see `checkpoints/checkpointer.py`."""
+"""What a follower asks of the checkpoints before and after it truncates its log; see `checkpoints/checkpointer.py`."""
 
 from ....proto.identifiers import Offset
 from ..partition_log import PartitionLog

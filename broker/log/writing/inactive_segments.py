@@ -84,8 +84,8 @@ class InactiveSegments:
             await self._sync_folder()
             if self._swap is not swap:
                 return False
-            # A power cut may bring back an old summary beside the new segment. Nothing is awaited between this and the
-            # switch, so no replaced segment can get a summary of the new generation.
+            # A power failure may bring back an old summary beside the new segment. Nothing is awaited between this and
+            # the switch, so no replaced segment can get a summary of the new generation.
             self._state.begin_generation()
             self._reader.forget_positions()
             self.deleted_files += swap.switch()

@@ -1,8 +1,8 @@
 """The leader epochs of one log, in memory and on disk: every change of the cache writes its checkpoint (rule 14).
 
-If the disk fails, `assign` raises OSError. Methods that cut the cache do not: a log must be truncated even if the disk
-is full, since that may be what frees space. The next append writes the checkpoint first. A restart before that finds
-epochs beyond either end of the log, and removes them again.
+If the disk fails, `assign` raises OSError. Methods that truncate the cache do not: a log must be truncated even if the
+disk is full, since that may be what frees space. The next append writes the checkpoint first. A restart before that
+finds epochs beyond either end of the log, and removes them again.
 """
 
 import logging
@@ -41,7 +41,7 @@ class LeaderEpochs:
         if self._cache.assign(epoch, start_offset) or self._is_owed:
             try:
                 # Thousands of partitions may get a leader at once, so this does not wait for the disk. The checkpoint
-                # is synced before the recovery point passes batches of this epoch. After a power cut before that,
+                # is synced before the recovery point passes batches of this epoch. After a power failure before that,
                 # recovery truncates the log where the batches contradict the checkpoint, and trusts the batches if the
                 # checkpoint is torn. That is wrong only while a truncated tail may still be on disk; then it is synced.
                 sync = self._unsynced.truncation_pending

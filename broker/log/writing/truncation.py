@@ -1,4 +1,4 @@
-"""Cuts off the end of a log, or empties it, and updates everything that is derived from its batches."""
+"""Truncates a log, or empties it, and updates everything that is derived from its batches."""
 
 import logging
 
@@ -102,8 +102,8 @@ class Truncation:
         log_start_offset = self._offsets.start
         take_back = self._unsynced.truncated_to(end_offset)
         if end_offset < max(synced_to, log_start_offset):
-            # Lower the checkpoints before the files change. A power cut may interrupt the change, and recovery does not
-            # examine anything below the recovery point.
+            # Lower the checkpoints before the files change. A power failure may interrupt the change, and recovery does
+            # not examine anything below the recovery point.
             self._offsets.move_start(min(log_start_offset, end_offset))
             try:
                 if end_offset < self._state.stored.hidden_below:
@@ -158,7 +158,7 @@ class Truncation:
 
     def _restart_at(self, offset: Offset, config: LogConfig) -> None:
         self._reader.forget_positions()
-        # An empty segment that begins after `offset` counts as data too. If it reappeared after a power cut, the
+        # An empty segment that begins after `offset` counts as data too. If it reappeared after a power failure, the
         # records below it would never be copied.
         holds_data = self._segments.size_bytes > 0 or self._segments.base_offset > offset
         self._owes_removal = self._owes_removal or holds_data or self._unsynced.truncation_pending
@@ -178,7 +178,7 @@ class Truncation:
         self._segments.replace_all(self._roller.new_segment(offset, config, 0), self._inactive_segments.deleted_files)
         self._snapshots.remove_all()
         self._aborted.truncate_to(0)
-        if self._owes_removal:  # otherwise a power cut could restore the removed segments beside the new ones
+        if self._owes_removal:  # otherwise a power failure could restore the removed segments beside the new ones
             self._storage.file_system.sync_folder(self._storage.directory)
             self._owes_removal = False
         self._state.store_log_start(offset)

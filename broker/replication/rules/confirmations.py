@@ -1,6 +1,6 @@
 """Confirms that a leader still leads, by asking the replicas that could have replaced it (like Raft's read index).
 
-A leader that is cut off, or was stopped for a while, does not know that it has been replaced. Its acknowledgements are
+A leader that is isolated, or was stopped for a while, does not know that it has been replaced. Its acknowledgements are
 still safe, because they need the followers, but its answers to reads may be out of date. So before it gives an answer
 that must be current, it begins a round. The number of the round goes to the followers with the next answer of their
 streams, and comes back with the positions that they send then. Once all of `LeaderState.possible_successors` have sent

@@ -16,7 +16,7 @@ from ....transport.channels import WINDOW_BYTES, replica_channel, window_for
 from ....transport.node_network import TCP, NodeNetwork
 
 _RANGE_SECONDS: Final = 30.0
-"""Enough for a large batch. A broker that is down or cut off fails sooner, because it takes no connection."""
+"""Enough for a large batch. A broker that is down or isolated fails sooner, because it takes no connection."""
 RECEIVE_BUFFERS_BYTES_MAX: Final = 128 * 1024 * 1024
 """For the windows of the streams from all leaders. A memory limit reduces it, like the broker's other buffers."""
 

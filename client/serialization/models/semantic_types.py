@@ -36,7 +36,7 @@ class Counted(NamedTuple):
         return self.kind not in ("time", "duration") and self.unit != "ns"
 
     def value_of(self, count: int) -> date | time | timedelta:
-        """Returns the value, cut to microseconds. Infinity becomes the first or last value that Python has.
+        """Returns the value, truncated to microseconds. Infinity becomes the first or last value that Python has.
 
         :raises ValueError, OverflowError: Python has no such value
         """
@@ -53,7 +53,7 @@ class Counted(NamedTuple):
         return moment.replace(tzinfo=UTC) if self.kind == "timestamp" else moment
 
     def count_of(self, value: Any) -> Any:
-        """Returns the number for a value, cut to the unit. A value of another class is returned as it is."""
+        """Returns the number for a value, truncated to the unit. A value of another class is returned as it is."""
         match self.kind, value:
             case "timestamp" | "local-timestamp", datetime():
                 return self._count_in(value - _EPOCH.replace(tzinfo=UTC if value.tzinfo else None))

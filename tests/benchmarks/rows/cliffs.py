@@ -300,7 +300,7 @@ def _create_acls(connection: socket.socket, acls: Iterable[Mapping[str, object]]
 
 
 def _unclean_start(work: Work, batches: int, partitions: int = 1) -> list[Sample]:
-    """Measures a start that has nothing but the batches, as after a power cut, and then one after an ordinary kill.
+    """Measures a start that has nothing but the batches, as after a power failure, and then one after an ordinary kill.
 
     There is no stall to measure, because a node serves no client before it has read its logs.
     """

@@ -23,8 +23,8 @@ _SIDE_BY_SIDE: Final = (("combined", "separate", "bulk"), ("long",))
 
 def faults(work: Work) -> Iterator[Sample]:
     """Three brokers with default settings run in the test network, on TCP with a round trip of 2 ms. Each client writes
-    three records a second to each of three partitions, and reads them in a group. Every record is checked. A cut lasts
-    45 s, or ends after 15 s or more once all clients have recovered. The next fault begins at least 30 s later.
+    three records a second to each of three partitions, and reads them in a group. Every record is checked. A break
+    lasts 45 s, or ends after 15 s or more once all clients have recovered. The next fault begins at least 30 s later.
     Three such clusters run side by side."""
     if reason := lab_obstacle():
         raise ClientError(f"the test network cannot run here: {reason}")

@@ -27,7 +27,7 @@ _DOWN_S: Final = (0.2, 8.0)
 _PAUSED_S: Final = (0.5, 12.0)
 
 CHAOS: Final = Campaign(
-    summary="kills, pauses, cuts, full disks and wrong clocks overlap",
+    summary="kills, pauses, broken links, full disks and wrong clocks overlap",
     # A node gives up at its start if it finds no controllers for a minute, or if its disk is full.
     cluster=replace(CLUSTER, own_hosts=True, spare_brokers=2, start_attempts=20),
     workload=ClientWorkload,

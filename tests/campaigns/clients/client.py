@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 from campaigns.history.history import Outcome
 
 DELIVERY_TIMEOUT_MS: Final = 12_000
-"""Short enough that sends end as unknown while a partition is cut off; long enough for most failovers."""
+"""Short enough that sends end as unknown while a partition is unreachable; long enough for most failovers."""
 REQUEST_TIMEOUT_MS: Final = 4_000
 RESPONSE_SECONDS_MAX: Final = 40.0
 """If a library has not reported the outcome of a record after this time, it is recorded as unknown."""

@@ -1,6 +1,6 @@
-"""The shapes in which a network can break, each as the set of routes that are cut. Pure.
+"""The shapes in which a network can break, each as the set of routes that are broken. Pure.
 
-A route has one direction, so a link that is cut completely appears as two routes.
+A route has one direction, so a link that is broken completely appears as two routes.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -9,7 +9,7 @@ from campaigns.cluster.hosts import Route
 
 
 def both_directions(some: Iterable[str], others: Iterable[str]) -> frozenset[Route]:
-    """Cuts each of these hosts from each of the others."""
+    """Separates each of these hosts from each of the others."""
     there = {Route(one, other) for one in some for other in others if one != other}
     return frozenset(there | {Route(route.receiver, route.sender) for route in there})
 
@@ -38,7 +38,7 @@ def halves(order: Sequence[str]) -> frozenset[Route]:
 def majority_ring(order: Sequence[str]) -> frozenset[Route]:
     """Each host reaches only its neighbours in a ring. With them it is a majority, and no two majorities are equal.
 
-    It takes at least five hosts for anything to be cut.
+    It takes at least five hosts for anything to be broken.
     """
     count = len(order)
     reach = (count // 2 + 1) // 2  # to either side; with itself that makes a majority
@@ -52,5 +52,5 @@ def majority_ring(order: Sequence[str]) -> frozenset[Route]:
 
 
 def union(broken: Mapping[int, frozenset[Route]]) -> frozenset[Route]:
-    """Returns the routes that any fault has cut. The keys are the numbers of the faults."""
+    """Returns the routes that any fault has broken. The keys are the numbers of the faults."""
     return frozenset().union(*broken.values())

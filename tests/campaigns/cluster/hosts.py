@@ -32,7 +32,7 @@ class Network:
 
     @property
     def has_links(self) -> bool:
-        """True if links can be cut and slowed down."""
+        """True if links can be broken and slowed down."""
         return self._lab is not None
 
     def address(self, host: str) -> str:
@@ -44,7 +44,7 @@ class Network:
         return list(command) if self._lab is None else self._lab.command(self._numbers[host], command)
 
     def set_broken_routes(self, routes: frozenset[Route]) -> None:
-        """Cuts these routes, and restores all others."""
+        """Breaks these routes, and restores all others."""
         for route in self._broken.keys() - routes:
             self._broken.pop(route).close()
         for route in routes - self._broken.keys():

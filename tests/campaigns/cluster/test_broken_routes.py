@@ -1,4 +1,4 @@
-"""The shapes of cuts: which hosts still reach each other."""
+"""The shapes of network partitions: which hosts still reach each other."""
 
 import pytest
 

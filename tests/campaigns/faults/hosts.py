@@ -1,4 +1,4 @@
-"""Faults of the hosts that nodes run on: cut and slow links, full disks and wrong clocks. They need `own_hosts`."""
+"""Faults of the hosts that nodes run on: broken and slow links, full disks and wrong clocks. They need `own_hosts`."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -26,7 +26,7 @@ _LINK_SPEEDS_MBIT: Final = (1, 2, 10, 1000)
 
 def _isolate_node(fault: Injection[Any]) -> None:
     node, hosts = fault.random.choice(fault.cluster.member_specs).name, _hosts(fault)
-    _break(fault, node, f"cut off from {', '.join(host for host in hosts if host != node)}", isolation(node, hosts))
+    _break(fault, node, f"isolated from {', '.join(host for host in hosts if host != node)}", isolation(node, hosts))
 
 
 def _break_one_direction(fault: Injection[Any]) -> None:
@@ -59,11 +59,11 @@ def _separate_leader_from_followers(fault: Injection[Any]) -> None:
     partition = a_led_partition(fault)
     leader = f"{BROKER}-{partition.leader_id}"
     followers = [f"{BROKER}-{replica}" for replica in partition.replicas if replica != partition.leader_id]
-    _break(fault, leader, f"cut off from {', '.join(followers)}", both_directions([leader], followers))
+    _break(fault, leader, f"isolated from {', '.join(followers)}", both_directions([leader], followers))
 
 
 def _hosts(fault: Injection[Any]) -> list[str]:
-    """Returns the hosts that a cut affects, in random order. Half of the cuts affect the clients, too."""
+    """Returns the hosts that a break affects, in random order. Half of the breaks affect the clients, too."""
     hosts = [node.name for node in fault.cluster.member_specs]
     if fault.random.random() < 0.5:
         hosts.append(CLIENT_HOST)

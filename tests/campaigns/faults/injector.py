@@ -1,7 +1,7 @@
 """Injects faults, counts them, and keeps overlapping ones from interfering with each other.
 
 A node is held by one fault at a time, so that it is not killed by one and paused by another. A route that two faults
-have cut stays cut until both have ended.
+have broken stays broken until both have ended.
 """
 
 import threading
@@ -84,7 +84,7 @@ class Testbed[W: Workload]:
         return [spec for spec in specs if spec.name not in claimed and self.cluster.is_running(spec)]
 
     def break_routes(self, fault_number: int, routes: frozenset[Route]) -> None:
-        """Sets the routes that this fault cuts. An empty set ends its cut."""
+        """Sets the routes that this fault breaks. An empty set ends its break."""
         with self._changed:
             self._broken[fault_number] = routes
             self.cluster.network.set_broken_routes(union(self._broken))

@@ -1,4 +1,4 @@
-"""Faults hold a node one at a time, their cuts add up, their errors are reported, and schedules limit them."""
+"""Faults hold a node one at a time, their breaks add up, their errors are reported, and schedules limit them."""
 
 import math
 import threading
@@ -24,7 +24,7 @@ type Inject = Callable[[Injection[Any]], None]
 
 
 def new_testbed() -> Testbed[Any]:
-    """Its network collects the cuts in `broken`, and its workload the faults in `faults`."""
+    """Its network collects the breaks in `broken`, and its workload the faults in `faults`."""
     broken: list[object] = []
     faults: list[object] = []
     network = SimpleNamespace(broken=broken, set_broken_routes=broken.append)

@@ -40,7 +40,7 @@ class Event(NamedTuple):
 
 
 def events_of(worker: str, journal: str) -> list[Event]:
-    """Parses a journal, and ignores a last line that a kill has cut short."""
+    """Parses a journal, and ignores a last line that a kill has truncated."""
     lines = (line.replace("@", " ").split() for line in journal.split("\n")[:-1])
     return [Event(int(at_ns), what, job, int(count), worker, place) for at_ns, what, job, place, count in lines]
 

@@ -143,7 +143,7 @@ def _check_table(history: History) -> Iterator[Finding]:
 
 
 def _rows_without_lost_attempts(history: History) -> list[OrderRow]:
-    """The sink may have read an order whose response a disaster cut off, and then the producer's retry as well."""
+    """The sink may have read an order whose response a disaster interrupted, and then the producer's retry as well."""
     rows = list(history.table)
     for order_id, ack in history.acked_orders.items():
         if any(disaster.safe_until < order_id < disaster.struck_at < ack.at for disaster in history.disasters):

@@ -1,4 +1,4 @@
-"""The project's test network: real processes and real TCP on links that can be slow, lossy, narrow or cut.
+"""The project's test network: real processes and real TCP on links that can be slow, lossy, narrow or broken.
 
     with Lab() as lab, Cluster(lab, tmp_path) as cluster, Traffic(cluster, SDK) as traffic:
         with lab.impair(cluster.active_controller(), ALL, loss=0.2):

@@ -106,7 +106,7 @@ LIBRARIES: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Client
 def read_topic(cluster: Cluster, topic: str, end_offsets: Sequence[int]) -> list[Record]:
     """Returns all committed records of a topic, as a new consumer reads them.
 
-    :param end_offsets: how far each partition is known to reach. A broker that has just returned from a cut can
+    :param end_offsets: how far each partition is known to reach. A broker that has just returned from a break can
         still take itself for the leader, and report an earlier end.
     """
     settings = {**cluster.confluent_settings(), "group.id": "unused", "enable.auto.commit": False}

@@ -153,7 +153,7 @@ class Lab:
         return fault
 
     def break_links(self, some: Hosts, others: Hosts, *, one_way: bool = False, port: int | None = None) -> ExitStack:
-        """Lets all packets vanish, like `impair`. Connections hang until they time out, as on a cut wire."""
+        """Lets all packets vanish, like `impair`. Connections hang until they time out, as on a broken wire."""
         return self.impair(some, others, one_way=one_way, port=port, loss=1)
 
     def forget(self, some: Hosts, others: Hosts, *, port: int | None = None, reset: bool = False) -> None:

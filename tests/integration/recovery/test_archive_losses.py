@@ -212,7 +212,7 @@ def test_a_backup_copies_a_partition_afresh_only_if_it_has_missed_a_tombstone(
     said = said_by(*nightly, servers=servers)
 
     assert (f"removed tombstones: {name}-0" in said) == is_missed
-    assert "has lost records" not in said  # compaction cuts no log back
+    assert "has lost records" not in said  # compaction truncates no log
     (values,) = archived(tmp_path / "nightly")
     assert [value for value in values if value != b"other"] == ([] if is_missed else [b"secret", None])
     admin.delete_topics([name])

@@ -78,7 +78,7 @@ def _goes_on(cluster: LocalCluster, *all_records: AckedRecords) -> None:
 
 
 def _tear(path: Path, keep: float) -> None:
-    """Cuts a file to this share of its length."""
+    """Truncates a file to this share of its length."""
     data = path.read_bytes()
     assert data, path
     path.write_bytes(data[: min(int(len(data) * keep), len(data) - 1)])
@@ -91,7 +91,7 @@ def _tear(path: Path, keep: float) -> None:
 def test_torn_checkpoints(
     cluster: LocalCluster, alone: AckedRecords, shared: AckedRecords, keep: float, clean: bool
 ) -> None:
-    """All of them at once, cut to nothing, in the middle, and by their last byte."""
+    """All of them at once, truncated to nothing, in the middle, and by their last byte."""
     cluster.stop_node(1)
     names = [RECOVERY_POINT_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT]
     if clean:

@@ -102,7 +102,7 @@ def _damage(world: ClusterWorld, node: BrokerNode | ControllerNode, path: str, r
     if path.endswith(STATE_FILE):  # most of it is padding, so aim at a slot
         position = min(random.choice(SLOT_POSITIONS) + position % SECTOR_BYTES, len(content) - 1)
     if is_segment(path) and random.random() < 0.4:
-        # No CRC covers the first bytes of a batch, and nothing shows a cut between two batches.
+        # No CRC covers the first bytes of a batch, and nothing shows a truncation between two batches.
         position = random.choice(_batch_positions(content)) + (random.randrange(17) if way == "flip" else 0)
     if way == "flip" and (digits := _last_digits(content)) and random.random() < 0.6:
         return damage.flip_bit(node, path, random.choice(digits) * 8 + random.randrange(3))  # it can still be parsed

@@ -74,7 +74,7 @@ def _copy_taken(random: Random, halt: str) -> list[Step]:
 
 
 def _old_summaries(random: Random) -> list[Step]:
-    """The copies are taken while a leader has records that it will truncate, if the broker that is cut off led."""
+    """The copies are taken while a leader has records that it will truncate, if the broker that is isolated led."""
     diverge = [(0, "isolate_broker"), (random.choice((100, 400)), "take_copies"), (2_500, "reconnect")]
     spoil = [(0, "spoil_last_summary")] * random.choice((2, 5, 10))
     return [*diverge, (random.choice((300, 1_000)), "kill_all"), *spoil, (10, "start_all")]

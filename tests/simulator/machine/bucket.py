@@ -44,7 +44,7 @@ class SimulatedBucket:
         self.jitter_s = self.failing = self.unanswered = self.late = self.garbled = 0.0
 
     def damage(self, key: str) -> bytes:
-        """Flips a bit of a stored object, cuts it short or loses it. Returns what it was, for putting it back."""
+        """Flips a bit of a stored object, truncates it or loses it. Returns what it was, for putting it back."""
         intact = self.objects[key]
         if self.random.random() < 0.3:
             del self.objects[key]

@@ -1,10 +1,10 @@
 """The simulated network: ordered connections between processes, which the seed delays, blocks and breaks.
 
 A connection keeps TCP's promise: messages arrive once and in order, or the connection breaks. While one direction is
-cut, its messages wait. After the keepalive time-out each end closes the connection independently.
+broken, its messages wait. After the keepalive time-out each end closes the connection independently.
 
 A link can also be narrow, so that a message takes time in proportion to its size, or lose large messages, as after a
-wrong MTU. TCP would send such a message again and again, so it holds up its connection like a cut. Others still work.
+wrong MTU. TCP would send such a message again and again, so it holds up its connection like a break. Others still work.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from simulator.machine.loop import SimulatedLoop, _Handle
 
 KEEPALIVE_S: Final = 2.0
-"""A connection with a cut direction is closed after this time. It is shorter than in reality, as runs are short."""
+"""A connection with a broken direction is closed after this time. It is shorter than in reality, as runs are short."""
 _CONNECT_TIMEOUT_S: Final = 1.0
 _READ_WITHIN_S: Final = 0.05
 _NODES: Final = ("10.0.0.", "10.0.1.")
@@ -37,7 +37,7 @@ type Accept = Callable[["End"], None]
 
 @dataclass(slots=True)
 class Impairment:
-    """What is wrong with the link from one host to another, apart from a cut."""
+    """What is wrong with the link from one host to another, apart from a break."""
 
     bytes_per_s: float = math.inf
     largest_bytes: float = math.inf
@@ -74,7 +74,7 @@ class Way:
         self._last_s = max(self._last_s, when_s)
 
     def go_on(self) -> None:
-        """Sets the timer for the next message, unless the direction is cut or loses that message."""
+        """Sets the timer for the next message, unless the direction is broken or loses that message."""
         network = self._network
         if self._timer is not None or not self._under_way or network.is_broken(*self._link):
             return
@@ -137,7 +137,7 @@ class End:
         self.peer: End
         self.way: Way
         self.open = True
-        self.patient = False  # without keepalive: it waits while a direction is cut
+        self.patient = False  # without keepalive: it waits while a direction is broken
         self.on_message: Callable[[Any], None] = _ignore
         self.on_close: Callable[[str], None] = _ignore
         process.ends[self] = None

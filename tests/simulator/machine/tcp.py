@@ -1,7 +1,7 @@
 """TCP over the simulated network, with asyncio's transports: bytes arrive in order, split and joined at random.
 
 Backpressure: at most `WINDOW_BYTES` are in flight or unread. The rest waits in the transport's buffer, and the protocol
-is told to pause writing. There is no keepalive: while a direction is cut, its bytes wait, and time-outs are the
+is told to pause writing. There is no keepalive: while a direction is broken, its bytes wait, and time-outs are the
 protocols' task. tests/simulator/tests/test_simulated_tcp.py runs the same tests against this and the kernel's TCP.
 """
 

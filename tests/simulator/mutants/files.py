@@ -25,7 +25,7 @@ def _repairs_torn_tails(facts: Facts) -> Verdict:
 MUTANTS: Final = (
     Mutant(
         "recovery_truncates_at_damage",
-        "A start cuts the log at the first damaged batch, whatever follows it, and keeps no copy.",
+        "A start truncates the log at the first damaged batch, whatever follows it, and keeps no copy.",
         "The batches after it may be the last intact copies of their records.",
         (40, 45),
         (
@@ -79,7 +79,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "front_trusted_after_power_failure",
-        "After a power cut, a start trusts the summary of the last segment past the recovery point.",
+        "After a power failure, a start trusts the summary of the last segment past the recovery point.",
         "Rule 18: the summary may have reached the disk without its batches.",
         (18, 2, 3),
         (rewrite(FileCheck, "trusted_front", ("kept_power=last_run.kept_power", "kept_power=True")),),

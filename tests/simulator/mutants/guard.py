@@ -20,7 +20,7 @@ MUTANTS: Final = (
     Mutant(
         "set_aside_not_synced",
         "A follower truncates its log before the copy of the records is on disk.",
-        "Rule 36: a power cut then takes both.",
+        "Rule 36: a power failure then takes both.",
         (36,),
         (rewrite(SetAsideFolders, "_write", ("await asyncio.to_thread(sync_file, file_system, target)", "pass")),),
         prefer=("unclean",),

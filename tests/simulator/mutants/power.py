@@ -27,7 +27,7 @@ MUTANTS: Final = (
     Mutant(
         "acks_1_answered_before_sync",
         "The leader acknowledges acks=1 while the batch is only in its page cache.",
-        "Rule 3: a power cut takes the record.",
+        "Rule 3: a power failure takes the record.",
         (3,),
         (rewrite(Appender, "_append", ("must_wait = acks == 1 and", "must_wait = False and")),),
         world="power",
@@ -35,7 +35,7 @@ MUTANTS: Final = (
     Mutant(
         "synced_flag_not_cleared",
         "The run marker goes on saying that the run has synced all it acknowledged, although a topic does not sync.",
-        "Rule 19: after a power cut, the broker stays eligible without the records that it has lost.",
+        "Rule 19: after a power failure, the broker stays eligible without the records that it has lost.",
         (19, 3),
         (rewrite(LogStorage, "allow_unsynced_acks", ("self._run_marker.clear_synced()", "True")),),
         damage=("blackout",),
@@ -43,7 +43,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "synced_flag_ignored",
-        "After a power cut, a broker counts as incomplete although it had synced all that it acknowledged.",
+        "After a power failure, a broker counts as incomplete although it had synced all that it acknowledged.",
         "Rule 37: its partitions wait five minutes for a machine that stays dead.",
         (37, 0),
         (rewrite(RunMarker, "read", ("if not kept_power and not is_synced", "if not kept_power")),),

@@ -31,7 +31,7 @@ MUTANTS: Final = (
                 "store",
                 (
                     "self._file_system.replace(self._path, encode_properties(properties))",
-                    # All versions have one length, so that a power cut leaves the old text or the new one, and no
+                    # All versions have one length, so that a power failure leaves the old text or the new one, and no
                     # mixture.
                     "properties['filler'] = '-' * (150 - sum(len(key) + len(properties[key]) for key in properties))\n"
                     "    if voted_for is None and not term:\n"
@@ -114,7 +114,7 @@ MUTANTS: Final = (
     Mutant(
         "answers_before_commit",
         "The active controller responds to a command before it is committed.",
-        "Rule 9: a leader that is cut off responds with outdated information.",
+        "Rule 9: a leader that is isolated responds with outdated information.",
         (9, 11, 17, 3, 0),
         (
             rewrite(
@@ -202,7 +202,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "voter_change_not_taken_back",
-        "A change of the voters still counts after its entry was cut off.",
+        "A change of the voters still counts after its entry was truncated.",
         "Raft thesis, 4.1: it was never committed, and others count majorities of other voters.",
         (25, 0),
         (rewrite(VoterHistory, "truncate_from", ("self._sets and self._sets[-1][0] >= index", "False")),),

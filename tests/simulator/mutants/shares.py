@@ -182,7 +182,7 @@ MUTANTS: Final = (
     # --- the log -------------------------------------------------------------------------------------------------
     _mutant(
         "lost_records_found_by_the_log_end",
-        "After an unclean election, the state is cut only if it reaches beyond the end of the log.",
+        "After an unclean election, the state is truncated only if it reaches beyond the end of the log.",
         "New records that have taken the offsets of lost ones count as finished.",
         ("S3",),
         rewrite(leased_state, "end_of_known_records", ("LeaderEpoch(epoch)", "LeaderEpoch(-1)")),

@@ -95,7 +95,7 @@ class Oracles:
         self.decay: set[tuple[int, TopicIdPartition]] = set()
         self._decay_seen: dict[tuple[int, TopicIdPartition], int] = {}  # broker epoch before the recovery that found it
         self.faulty_disks: set[int] = set()
-        self.power_failures: set[int] = set()  # brokers that have not opened their logs since a power cut
+        self.power_failures: set[int] = set()  # brokers that have not opened their logs since a power failure
         self.has_lost_power = False
         self.unconfirmed_after_power_failure: set[str] = set()  # partitions whose leader was not presumed complete
         self.unsynced_runs: set[tuple[int, int]] = set()  # broker and process that have had a replica without syncs
@@ -410,7 +410,7 @@ class Oracles:
             self._was_clean[node.broker_id] = all(f"{each}/.kafka_cleanshutdown" in node.disk.files for each in folders)
 
     def may_lose_acked_records(self, node: BrokerNode) -> bool:
-        """True if a power cut is an excuse for this broker: its last process has had a replica without syncs, or an
+        """True if a power failure is an excuse for this broker: its last process has had a replica without syncs, or an
         earlier one has left records of such a topic in the page cache."""
         if (node.broker_id, self.run_of(node.name)) in self.unsynced_runs:
             return True
@@ -476,7 +476,7 @@ class Oracles:
                 and self.world.damage.has_hit(leader, self.logs.name(partition))
             ):
                 # A leader that has rebuilt its epochs from the batches lets an epoch end where compaction left a gap.
-                # The follower then cuts records that are in the leader's history, but no longer in its files.
+                # The follower then truncates records that are in the leader's history, but no longer in its files.
                 kept = batches_on_disk(leader.disk, theirs[0].log.directory, theirs[0].log.log_end_offset, None)
                 leader_start = max(
                     leader_start, next((each.base_offset for each in kept if each.next_offset > offset), 0)
@@ -623,7 +623,8 @@ class Oracles:
             self.log_oracle.lost_promises.add(new.topic_id_partition)
         if new.topic_id_partition not in self.log_oracle.lost_promises:
             key = new.topic_id_partition
-            # A power cut is known from the next registration on. Until then the broker is fenced and cannot be elected.
+            # A power failure is known from the next registration on. Until then the broker is fenced and cannot be
+            # elected.
             bound = (member for member in new.eligible_leader_replicas if self.commits.is_bound(member, key, image))
             self.replicas.eligible(key, map(int, bound))
         if new.recovering and (old is None or not old.recovering):

@@ -11,9 +11,9 @@ It sees leaders' high watermarks, and partitions as the controllers have committ
     13  a leader has its epoch in its cache
     19  a replica that lost its disk is not elected
 
-A broker that lost data (a power cut without syncs, a decayed disk) is judged by these rules only from its next
+A broker that lost data (a power failure without syncs, a decayed disk) is judged by these rules only from its next
 registration on: until then, the others cannot know of the loss and rightly count on the broker. For a broker that syncs
-all its topics, a power cut excuses nothing.
+all its topics, a power failure excuses nothing.
 """
 
 from collections.abc import Iterable, Mapping
@@ -109,7 +109,7 @@ class CommitOracle:
         return max(self.lost_power_in(broker_id), self._lost.get((broker_id, partition), -1))
 
     def lost_power_in(self, broker_id: int) -> int:
-        """The last broker epoch that ended with a power cut without syncs."""
+        """The last broker epoch that ended with a power failure without syncs."""
         return self._lost.get((broker_id, None), -1)
 
     def is_bound(self, broker_id: int, partition: TopicIdPartition, image: MetadataImage) -> bool:
@@ -121,8 +121,9 @@ class CommitOracle:
         return registered is None or registered.broker_epoch > lost_in
 
     def disk_lost(self, broker_id: int, broker_epoch: int, now_s: float) -> None:
-        """After a power cut without syncs, a broker's logs are unknown until it opens them. If no other replica holds
-        the committed records, the guarantee ends: the cluster does not promise to survive this many lost disks."""
+        """After a power failure without syncs, a broker's logs are unknown until it opens them. If no other replica
+        holds the committed records, the guarantee ends: the cluster does not promise to survive this many lost
+        disks."""
         self.lost_data(broker_id, broker_epoch)
         for partition, log in self._logs.on(broker_id):
             log.intact = False
@@ -272,7 +273,7 @@ class CommitOracle:
         if self.is_bound(broker_id, partition, self.image):
             self._report(
                 3,
-                f"broker {broker_id} may lead {self._logs.name(partition)} and cut off all from offset {end_offset} "
+                f"broker {broker_id} may lead {self._logs.name(partition)} and removed all from offset {end_offset} "
                 f"on, of which all below {committed.end_offset} is committed",
             )
 

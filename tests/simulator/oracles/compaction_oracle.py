@@ -228,7 +228,7 @@ class CompactionOracle:
                 self._report(
                     3,
                     f"broker {broker_id} truncated {partition} to {end_offset}; the record of {key!r} at offset "
-                    f"{max(below)} was dropped for the sake of what is cut off",
+                    f"{max(below)} was dropped for the sake of what is truncated",
                 )
                 return
 

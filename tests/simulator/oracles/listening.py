@@ -59,7 +59,7 @@ def listen(oracles: Oracles) -> Hooks:
 
 
 class _Nodes:
-    """Reports starts, power cuts and flipped bits."""
+    """Reports starts, power failures and flipped bits."""
 
     def __init__(self, oracles: Oracles, hooks: Hooks) -> None:
         self._oracles = oracles

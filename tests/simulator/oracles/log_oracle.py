@@ -185,7 +185,7 @@ class LogOracle:
             if batch.base_offset >= leader_start_offset and theirs is not None and theirs[:4] == batch[:4]:
                 self._report(
                     12,
-                    f"broker {broker_id} {what} in {self._logs.name(partition)} and cut off the batch at offset "
+                    f"broker {broker_id} {what} in {self._logs.name(partition)} and removed the batch at offset "
                     f"{batch.base_offset} of epoch {batch.leader_epoch}, which its leader {leader_id} has too",
                 )
                 return

@@ -106,19 +106,19 @@ class QuorumOracle:
             )
 
     def truncates(self, node_id: int, removed: Mapping[int, int], append: Mapping[int, int] | None) -> None:
-        """A journal is truncated. `removed` and `append` have terms by index: of the removed entries, and of those that the
-        leader has just sent."""
+        """A journal is truncated. `removed` and `append` have terms by index: of the removed entries, and of those that
+        the leader has just sent."""
         gone = next((index for index, term in sorted(removed.items()) if self._applied.get(index) == term), None)
         if gone is not None:
-            self._report(25, f"controller {node_id} cuts off entry {gone} of term {removed[gone]}, which was applied")
+            self._report(25, f"controller {node_id} removes entry {gone} of term {removed[gone]}, which was applied")
         first = min(removed, default=None)
         if first is None or append is None:
             return
         if append.get(first) in (None, removed[first]):
             self._report(
                 25,
-                f"controller {node_id} cuts its journal at entry {first} of term {removed[first]}, where the leader has "
-                f"sent {'nothing' if append.get(first) is None else 'the same'}",
+                f"controller {node_id} truncates its journal at entry {first} of term {removed[first]}, where the "
+                f"leader has sent {'nothing' if append.get(first) is None else 'the same'}",
             )
 
     def votes(self, node_id: int, term: int, voted_for: int | None) -> None:

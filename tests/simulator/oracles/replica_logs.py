@@ -56,7 +56,7 @@ class ReplicaLog:
         self.deleted_below = 0  # the highest log start that it ever had, which a crash may make the broker forget
         self.synced_end = 0  # the broker has told others that all records below this offset are on its disk
         self.intact = True  # False: the disk may have lost some of it, and nobody has checked yet
-        self.truncated: dict[int, Batch] = {}  # truncated by this process: a power cut may bring these back
+        self.truncated: dict[int, Batch] = {}  # truncated by this process: a power failure may bring these back
         self.batches: list[Batch] = []
         self._bases: list[int] = []
         self._sequences: dict[tuple[int, int, int], int] = {}
@@ -76,7 +76,7 @@ class ReplicaLog:
             self._last[batch.producer_id] = (batch.producer_epoch, batch.last_sequence)
 
     def promise(self, end_offset: int) -> None:
-        """From now on, no power cut may take a record below this offset."""
+        """From now on, no power failure may take a record below this offset."""
         if self.batches:
             self.synced_end = max(self.synced_end, min(end_offset, self.end_offset))
 
@@ -94,8 +94,8 @@ class ReplicaLog:
         return removed
 
     def bring_back(self, found: Sequence[Batch]) -> None:
-        """After a power cut the disk may hold truncated batches again. Then the log is as it was before the truncation,
-        and later appends are gone."""
+        """After a power failure the disk may hold truncated batches again. Then the log is as it was before the
+        truncation, and later appends are gone."""
         for index, batch in enumerate(found):
             old, new = self.truncated.get(batch.base_offset), self.at(batch.base_offset)
             if old is not None and old[:4] == batch[:4] and (new is None or new[:4] != batch[:4]):

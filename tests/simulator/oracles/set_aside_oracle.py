@@ -1,4 +1,4 @@
-"""Rule 36: a follower cuts no record below its high watermark of which its disk has no copy that a power cut spares."""
+"""Rule 36: a follower truncates records below its high watermark only if a copy would survive a power failure."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -43,6 +43,6 @@ class SetAsideOracle:
             if not any(tail in copy for copy in copies):
                 self._oracles.findings.report(
                     36,
-                    f"{node.name} has cut {partition} at {new_end}, below {high_watermark}, and has no copy on its disk",
+                    f"{node.name} has truncated {partition} at {new_end}, below {high_watermark}, without a copy",
                 )
         return action

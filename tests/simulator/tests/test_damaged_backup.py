@@ -48,7 +48,7 @@ DAMAGE: dict[str, tuple[Callable[[Path], None], int, int]] = {
     "a base offset a little up": (flip(1, 7), 2, 4),
     "a base offset down": (flip(2, 7, 4), 4, 6),
     "a torn end": (ending_at(2, 30), 4, 8),
-    "a cut between batches": (ending_at(3, 0), 6, 8),
+    "an end between batches": (ending_at(3, 0), 6, 8),
     "a missing file": (Path.unlink, 0, 8),
     "a foreign file": (take_the_file_of_another_topic, 0, 8),
 }

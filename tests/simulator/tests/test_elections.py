@@ -1,4 +1,4 @@
-"""Whole clusters in which logs are compared: after power failures, with old copies, and around a cut-off leader."""
+"""Whole clusters in which logs are compared: after power failures, with old copies, and around an isolated leader."""
 
 import asyncio
 from collections.abc import Sequence

@@ -160,7 +160,7 @@ def test_a_broker_learns_from_a_standby_that_it_is_fenced_and_stays_out_of_touch
 
         world.brokers[3].kill()
         await world.until(lambda: fenced(broker) == {1, 3}, "the broker keeps up")
-        await world.until(components.isolation.is_isolated, "the broker knows that it is cut off")
+        await world.until(components.isolation.is_isolated, "the broker knows that it is isolated")
         assert not components.lifecycle.heartbeats.is_in_touch
 
         world.network.reconnect()

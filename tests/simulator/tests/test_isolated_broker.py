@@ -1,4 +1,4 @@
-"""A broker that is cut off sends its clients away. One whose controllers are down does not."""
+"""A broker that is isolated sends its clients away. One whose controllers are down does not."""
 
 import asyncio
 
@@ -10,7 +10,7 @@ from simulator.worlds.cluster import ClusterWorld, Node, simulate
 
 
 def read_across_a_break(*, of_controllers: bool) -> bool:
-    """Cuts off the leader, or all controllers. Returns whether the leader then calls itself cut off."""
+    """Isolates the leader, or all controllers. Returns whether the leader then calls itself isolated."""
 
     async def client(world: ClusterWorld, apart: list[Node]) -> None:
         async with AsyncAdmin(bootstrap_servers=world.bootstrap_servers) as admin:
@@ -56,7 +56,7 @@ def test_brokers_go_on_serving_without_controllers() -> None:
 
 @pytest.mark.parametrize("machines_answer", [True, False])
 def test_the_last_broker_can_be_read(machines_answer: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """If the other machines are silent, it seems to be cut off, and first gives its clients time to leave."""
+    """If the other machines are silent, it seems to be isolated, and first gives its clients time to leave."""
     monkeypatch.setattr(isolation, "ALONE_S", 40.0)
 
     async def client(world: ClusterWorld) -> None:

@@ -35,7 +35,7 @@ def claims_a_state(cluster: Cluster) -> bool:
 
 @pytest.mark.rules("B11")
 @pytest.mark.job("recovery", keep=1)
-@pytest.mark.parametrize("loss", ["one object", "cut short", "all objects", "a tail", "the restore point"])
+@pytest.mark.parametrize("loss", ["one object", "truncated", "all objects", "a tail", "the restore point"])
 def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("klamm.broker.tiering.tiering._SCRUB_MS", 10**9)  # it would find the loss by chance
 
@@ -55,7 +55,7 @@ def test_what_the_bucket_has_lost_is_uploaded_again(loss: str, monkeypatch: pyte
         }
         for key in lost_keys.get(loss, keys[1:2]):
             data = cluster.bucket.objects.pop(key)
-            if loss == "cut short":
+            if loss == "truncated":
                 cluster.bucket.objects[key] = data[:50]
         with pytest.raises(RecoveryError):
             await check(cluster)

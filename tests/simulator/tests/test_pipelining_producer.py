@@ -1,4 +1,4 @@
-"""A leader is cut off while a producer has batches in flight to it, and the producer continues with the next leader."""
+"""A leader is isolated while a producer has batches in flight to it, and the producer continues with the next one."""
 
 import re
 from collections.abc import Iterator

@@ -214,7 +214,7 @@ class BrokerNode(Node):
         self.server: BrokerServer | None = None
         self.serving = False
         self.is_log_dir_lost = False  # it is started with --log-dir-lost, until a start succeeds
-        self.lost_data_in_epoch = -1  # the last broker epoch that ended with a power cut
+        self.lost_data_in_epoch = -1  # the last broker epoch that ended with a power failure
 
     async def _run(self, stop: asyncio.Event) -> None:
         flags = {"log_dir_lost": True} if self.is_log_dir_lost else {}

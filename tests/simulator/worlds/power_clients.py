@@ -33,7 +33,7 @@ class Writers:
         self._acknowledged: Callable[[], None] = lambda: None
 
     async def write_until(self, count: int, fail_power: Callable[[], None]) -> None:
-        """Cuts the power at once when each client has had an acknowledgement, and this many more have arrived."""
+        """Turns off the power at once when each client has had an acknowledgement, and this many more have arrived."""
         world = self._world
         process: Process = world.client("writers", next(self._hosts))
         served: set[asyncio.Task[Any] | None] = set()

@@ -154,7 +154,7 @@ class QuorumWorld:
         return self.voters
 
     def kill(self, node_id: NodeId, *, power: bool = False) -> None:
-        """kill -9, or a power cut."""
+        """kill -9, or a power failure."""
         controller = self.controllers[node_id]
         controller.core = controller.folder = None
         controller.generation += 1

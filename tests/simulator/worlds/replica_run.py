@@ -122,7 +122,7 @@ class Run:
         elif kind == "preferred":
             cluster.elect_preferred()
         elif kind == "reassign":
-            # Never to a single replica: without syncs, a power cut may empty that one and break no promise.
+            # Never to a single replica: without syncs, a power failure may empty that one and break no promise.
             cluster.reassign(TOPIC, random.randrange(2), random.sample([1, 2, 3], random.choice((2, 3))))
         elif kind == "min_isr":
             cluster.configure(TOPIC, {"min.insync.replicas": random.choice(("1", "2", "3", None))})

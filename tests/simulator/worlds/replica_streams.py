@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class _Pipe[T: (ReplicaFetchRequest, ReplicaFetchResponse)]:
-    """One direction of a stream. Messages that a cut link holds up arrive in order when it is reconnected."""
+    """One direction of a stream. Messages that a broken link holds up arrive in order when it is reconnected."""
 
     def __init__(self, stream: SimulatedStream, random: Random) -> None:
         self._stream = stream

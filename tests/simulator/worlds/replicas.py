@@ -1,6 +1,6 @@
 """A small world: the replicas of some brokers, with real replica managers and logs, and a simulated network and clock.
 
-One state machine stands for the quorum of controllers, and brokers can be cut off from it.
+One state machine stands for the quorum of controllers, and brokers can be isolated from it.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class SimulatedBroker:
         self.broker_id = broker_id
         self.cluster = cluster
         self.disk = FakeFileSystem()
-        self.lost_data_in_epoch = BrokerEpoch(-1)  # the last broker epoch that ended with a power cut
+        self.lost_data_in_epoch = BrokerEpoch(-1)  # the last broker epoch that ended with a power failure
         self.running = False
         self.log_manager: LogManager | None = None
         self.manager: ReplicaManager | None = None
@@ -376,7 +376,7 @@ class ReplicaWorld:
         return self.linked(broker_id, 0)
 
     def break_link(self, one: int, other: int, *, break_streams: bool) -> None:
-        """Cuts a link (0: the controller). Streams over it hang, or break at once."""
+        """Breaks a link (0: the controller). Streams over it hang, or break at once."""
         self._broken.add(frozenset((one, other)))
         if break_streams:
             for stream in list(self._streams):

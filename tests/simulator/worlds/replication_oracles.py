@@ -136,7 +136,7 @@ class Oracles:
         leaders = self._log_of(image.leader, partition.topic_id_partition)
         theirs = {} if leaders is None else read_log(leaders)
         for base_offset, data in removed.items():
-            assert theirs.get(base_offset) != data, f"rule 12: {partition} at {base_offset} is cut off and the leader's"
+            assert theirs.get(base_offset) != data, f"rule 12: {partition} at {base_offset} is removed and the leader's"
 
     # --- at the end ------------------------------------------------------------------------------------------
 

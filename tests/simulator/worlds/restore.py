@@ -1,7 +1,8 @@
 """A whole cluster under transactional load, every restore point of which is restored (rules B13, B14 and 51).
 
-Brokers are killed, paused and cut off, and the bucket misbehaves. Sometimes a restore is rehearsed beside the cluster.
-In the end all disks are lost, and other and fewer brokers take over. `make simulate WORLD=restore` runs many seeds.
+Brokers are killed, paused and isolated, and the bucket misbehaves. Sometimes a restore is rehearsed beside the
+cluster. In the end all disks are lost, and other and fewer brokers take over. `make simulate WORLD=restore` runs many
+seeds.
 """
 
 import asyncio

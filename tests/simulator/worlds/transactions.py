@@ -133,7 +133,7 @@ class TransactionWorld(ReplicaWorld):
         return serving.result()
 
     def _may_call(self, source: int, target: int) -> bool:
-        """A link that was cut may carry requests still, and hold up the copies of records alone."""
+        """A link that was broken may carry requests still, and hold up the copies of records alone."""
         return self.linked(source, target) or not self.drops_calls
 
     async def _deliver_late(self, source: int, target: BrokerId, work: Callable[[Any], Awaitable[Any]]) -> None:

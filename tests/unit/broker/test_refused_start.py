@@ -34,7 +34,7 @@ KAFKA = (
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Path:
-    """The folder of broker 1 after kill -9: recovery has to cut its log."""
+    """The folder of broker 1 after kill -9: recovery has to truncate its log."""
     folder = tmp_path / "data"
     manager = LogManager.open(folder, node_id=NODE, clock=SystemClock())
     manager.set_cluster_id(CLUSTER_ID)

@@ -1,4 +1,4 @@
-"""Every table at 80 columns, with long names and long hosts: nothing is cut, and what must not be too wide is not."""
+"""Every table at 80 columns, with long names and hosts: nothing is truncated, and what must fit does."""
 
 from typing import Any
 from uuid import UUID

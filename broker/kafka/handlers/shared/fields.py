@@ -8,7 +8,7 @@ from .....proto.identifiers import NONE_ID, LeaderEpoch, TopicId
 
 _ONE_MS = timedelta(milliseconds=1)
 _MESSAGE_LENGTH_MAX = 4000
-"""Longer messages are cut: a message may quote a long name, and older versions cannot encode more than 32,767 bytes."""
+"""Longer messages are truncated: one may quote a long name, and older versions encode at most 32,767 bytes."""
 
 
 def milliseconds(time: timedelta) -> int:

@@ -255,7 +255,7 @@ class LogCleaner:
         if log.config.min_compaction_lag_ms and confirmed_wall_ms(self._clock) is None:
             return None  # nobody knows which records are old enough (rule 42)
         now_ms = self._clock.wall_ms()
-        # An open transaction may still be aborted. A power cut must not take away the newer records for which older
+        # An open transaction may still be aborted. A power failure must not take away the newer records for which older
         # ones were removed.
         limit = min(log.last_stable_offset(self._logs.high_watermark(key)), log.recovery_point)
         cleanable = find_cleanable(

@@ -74,7 +74,7 @@ class DecisionOracle:
     ) -> Move | None:
         """A coordinator has written one record. Returns what it changed, unless the id is forgotten now.
 
-        `is_deposed`: its successor has written already, so this record will be cut off. The successor may have begun
+        `is_deposed`: its successor has written already, so this record will be truncated. The successor may have begun
         the next transaction, so the partitions no longer show whether they had the marker (T16).
         """
         transactional_id = read_key(key)

@@ -95,7 +95,7 @@ class TransactionEars:
             self._logs.marked(self._name(log), view, header, marker, transaction_version)
             # The epoch cannot tell this in version 1.
             state = self._states.get((marker.coordinator_epoch, marker.producer_id), State.PREPARE_COMMIT)
-            # A deposed leader may get a marker that the coordinator has sent to the successor since. It is cut off.
+            # A deposed leader may get a marker that the coordinator has sent to the successor since. It is truncated.
             is_deposed = self._note_writer(log, named["leader_epoch"])
             if is_open and marker.decision and state not in PREPARED and not is_deposed:
                 self._logs.marked_late(self._name(log), marker, state)

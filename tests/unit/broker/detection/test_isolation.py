@@ -1,4 +1,4 @@
-"""A broker that hears no controller learns from its links whether it is cut off, or the controllers are down."""
+"""A broker that hears no controller learns from its links whether it is isolated, or the controllers are down."""
 
 import asyncio
 from dataclasses import dataclass

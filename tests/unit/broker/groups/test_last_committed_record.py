@@ -148,7 +148,7 @@ class World:
                 self.log.fetch(broker)
         self.log.auto = True
         await self.move()
-        self.counts["cut short"] += 1
+        self.counts["truncated"] += 1
         return await write
 
     def some_offsets(self) -> Any:
@@ -271,4 +271,4 @@ def test_the_current_offset_is_that_of_the_last_committed_record(seed: int) -> N
 
     world = run_virtual(main)
     assert world.counts["commit_in_transaction"] > 10
-    assert world.counts["cut short"] > 3
+    assert world.counts["truncated"] > 3

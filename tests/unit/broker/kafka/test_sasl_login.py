@@ -430,7 +430,7 @@ def test_an_unauthenticated_connection_has_only_a_few_requests() -> None:
 
 
 def test_little_is_read_at_once_before_the_login() -> None:
-    """Cutting what was read into requests does not wait for a turn."""
+    """Splitting what was read into requests does not wait for a turn."""
 
     async def test(served: Serving) -> None:
         async with served.client() as client:

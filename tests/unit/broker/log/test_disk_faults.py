@@ -271,7 +271,7 @@ def test_the_indexes_of_a_segment_that_rolls_where_a_flush_ended_are_synced(disk
 
 @pytest.mark.rules("18")
 def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSystem) -> None:
-    """A power cut destroyed the roll's index entries, though everything before the recovery point counts as synced."""
+    """A power failure destroyed the roll's index entries, though all before the recovery point counts as synced."""
     config = replace(SMALL, segment_bytes=2_000)
     log = new_log(disk, config)
     while not log.segments.active.offset_index.count:
@@ -299,7 +299,7 @@ def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSy
 def test_a_segment_that_was_truncated_is_synced_though_the_log_goes_on_in_the_next(
     disk: FakeFileSystem, closed: bool
 ) -> None:
-    """Otherwise a power cut could restore its old end, before the batches that replaced it."""
+    """Otherwise a power failure could restore its old end, before the batches that replaced it."""
     log = new_log(disk)
     while log.segment_count < 3:
         append(log, b"x" * 20)

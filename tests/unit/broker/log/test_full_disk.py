@@ -142,7 +142,7 @@ def test_a_log_start_that_found_no_space_is_written_when_it_is_tried_again(log: 
 def test_a_log_that_starts_over_ensures_at_each_try_that_the_old_one_is_gone(
     disk: FakeFileSystem, log: PartitionLog
 ) -> None:
-    """Otherwise a power cut could restore the removed segments beside the newly copied ones."""
+    """Otherwise a power failure could restore the removed segments beside the newly copied ones."""
     for _ in range(2):
         disk.fail_next("sync_folder")
         with pytest.raises(KafkaStorageError):

@@ -41,8 +41,8 @@ class LogMachine(RuleBasedStateMachine):
         self.end = 0
         self.start = 0
         self.synced = 0
-        # What a power cut may bring back: logs as they were before truncations that were not synced, and segments that
-        # retention has deleted.
+        # What a power failure may bring back: logs as they were before truncations that were not synced, and segments
+        # that retention has deleted.
         self.truncated: list[list[Batch]] = []
         self.deleted: list[Batch] = []
         self.epoch = 0

@@ -222,8 +222,8 @@ def test_a_truncation_between_the_last_batch_and_the_log_start(disk: FakeFileSys
 @pytest.mark.rules("18")
 @pytest.mark.parametrize("filled", range(3))
 def test_an_empty_segment_does_not_prove_what_was_before_it(disk: FakeFileSystem, filled: int) -> None:
-    """Simulator, seed 1755: after a power cut only the names of the newest segments were on the disk. The log claimed
-    all offsets up to the last name, and could not be truncated where it diverged from the leader's."""
+    """Simulator, seed 1755: after a power failure only the names of the newest segments were on the disk. The log
+    claimed all offsets up to the last name, and could not be truncated where it diverged from the leader's."""
     log = gappy(disk, *((base, 1, 0) for base in range(2, 60, 2)))
     segments = list(log.segments)
     assert len(segments) > 5

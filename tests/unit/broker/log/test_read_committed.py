@@ -33,7 +33,7 @@ class Batch(NamedTuple):
 
 
 class History:
-    """Producers write transactions, each with its own epoch, while the log is cut, restarted and shortened."""
+    """Producers write transactions, each with its own epoch, while the log is truncated, restarted and shortened."""
 
     def __init__(self, random: Random) -> None:
         self.random = random
@@ -41,10 +41,10 @@ class History:
         self.log = new_log(self.disk, CONFIG)
         self.disk.sync_folder("/")
         self.batches: list[Batch] = []  # also what retention has deleted
-        self.truncated = False  # truncated without a flush: a power cut may restore the old end
+        self.truncated = False  # truncated without a flush: a power failure may restore the old end
         self.count = 0
         self.write_outside_of_transactions()
-        self.flush()  # from now on, a power cut leaves the folder
+        self.flush()  # from now on, a power failure leaves the folder
 
     # -- producers
 
@@ -100,8 +100,8 @@ class History:
         self.truncated = False
 
     def restart(self) -> None:
-        how = self.random.choice(["clean", "killed", "power cut"])
-        if how == "power cut" and self.truncated:
+        how = self.random.choice(["clean", "killed", "power failure"])
+        if how == "power failure" and self.truncated:
             self.flush()
         if how == "clean":
             self.log.close()
@@ -109,7 +109,7 @@ class History:
         point, start = self.log.recovery_point, self.log.log_start_offset
         if how == "killed":
             self.disk.crash()
-        elif how == "power cut":
+        elif how == "power failure":
             self.disk.power_failure(self.random)
         self.log = reopened(self.disk, CONFIG, clean=how == "clean", recovery_point=point, log_start_offset=start)
         self.batches = [batch for batch in self.batches if batch.next_offset <= self.log.log_end_offset]

@@ -1,4 +1,4 @@
-"""What was cut off stays away: neither recovery nor a killed process may leave a tail that a power cut brings back."""
+"""Neither recovery nor a killed process may leave a truncated tail that a power failure brings back."""
 
 from contextlib import suppress
 from random import Random
@@ -49,7 +49,7 @@ def test_a_record_that_recovery_truncated_does_not_come_back(fails: bool) -> Non
 
 @pytest.mark.job("slow")
 def test_what_recovery_truncated_does_not_come_back_below_the_recovery_point() -> None:
-    """The next append begins a new segment, so that nothing is written to the one that was cut."""
+    """The next append begins a new segment, so that nothing is written to the one that was truncated."""
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
         log = _flushed(disk, b"x" * 150)
@@ -127,7 +127,7 @@ def test_a_log_never_loses_its_first_segment_alone() -> None:
 
 
 def test_a_log_that_starts_over_at_an_earlier_offset_knows_its_epochs() -> None:
-    """The power cut may bring the epoch checkpoint of the old log back, whose epochs begin at a later offset."""
+    """The power failure may bring the epoch checkpoint of the old log back, whose epochs begin at a later offset."""
     for seed in SEEDS:
         disk, random = FakeFileSystem(), Random(seed)
         log = _flushed(disk, b"first", b"second")

@@ -468,7 +468,7 @@ def test_kip_320_a_leader_that_is_behind_its_reader_sends_nobody_back() -> None:
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
-        # For example, a leader that was cut off while another led: its reader has already read in a later epoch.
+        # For example, a leader that was isolated while another led: its reader has already read in a later epoch.
         outcome = await fetch(cluster, 1, 5, last_epoch=1)
         assert (outcome.error, outcome.diverging_epoch) == (ErrorCode.UNKNOWN_LEADER_EPOCH, None)
         assert (await fetch(cluster, 1, 1, last_epoch=0)).error is ErrorCode.NONE

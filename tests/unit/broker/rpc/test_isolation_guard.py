@@ -1,4 +1,4 @@
-"""While a broker is cut off, it refuses clients over gRPC, but still tells its status."""
+"""While a broker is isolated, it refuses clients over gRPC, but still tells its status."""
 
 import asyncio
 from typing import Any

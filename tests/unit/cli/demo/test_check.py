@@ -62,7 +62,7 @@ def test_unacked_records_may_be_there_or_not() -> None:
         pytest.param([StoredRecord(0, None, b"0\tline 0")], {}, ["altered"], id="no key"),
         pytest.param([StoredRecord(0, b"a.py", None)], {}, ["altered"], id="no value"),
         pytest.param([StoredRecord(0, b"a.py", b"99\tline")], {}, ["altered"], id="a number that was never sent"),
-        pytest.param([StoredRecord(0, b"a.py", b"0\tlin")], {0: 0}, ["altered", "lost"], id="cut short"),
+        pytest.param([StoredRecord(0, b"a.py", b"0\tlin")], {0: 0}, ["altered", "lost"], id="truncated"),
     ],
 )
 def test_breach_is_seen(stored: list[StoredRecord], acked: dict[int, int], kinds: list[str]) -> None:

@@ -81,7 +81,8 @@ class ControllerCommands(RuleBasedStateMachine):
             partition = image.partition(*key)
             assert partition is not None
             trusted = {*partition.isr, *partition.eligible_leader_replicas}
-            # The last holder is trusted after kill -9, because its page cache survives. The model has no power cuts.
+            # The last holder is trusted after kill -9, because its page cache survives. The model has no power
+            # failures.
             if how == "wiped" or (how == "power loss" and trusted != {broker}):
                 data.holders.discard(broker)
             data.joining.discard(broker)

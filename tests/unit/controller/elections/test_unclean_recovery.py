@@ -667,7 +667,7 @@ def test_a_leader_comes_back_for_good_if_the_followers_turn_out_to_be_short() ->
 
 @pytest.mark.rules("38")
 @pytest.mark.parametrize(
-    "probes", [{2: ([3], [1])}, {2: ([], [1, 3]), 3: ([], [1, 2])}], ids=["one follower", "all are cut off"]
+    "probes", [{2: ([3], [1])}, {2: ([], [1, 3]), 3: ([], [1, 2])}], ids=["one follower", "all are isolated"]
 )
 def test_a_leader_stays_if_no_other_would_do_better(probes: Mapping[int, tuple[list[int], list[int]]]) -> None:
     scene = Scene()

@@ -295,7 +295,7 @@ def test_row_05_a_node_that_was_isolated_does_not_depose_the_leader(monkeypatch:
     assert (leader.core.role, leader.core.term) == (RaftRole.LEADER, term)
 
 
-# Row 6: a leader that is cut off believes for 30 seconds that it leads.
+# Row 6: a leader that is isolated believes for 30 seconds that it leads.
 
 
 @pytest.mark.job("slow")

@@ -1,4 +1,4 @@
-"""When a link counts as cut, and how long a probe may take."""
+"""When a link counts as broken, and how long a probe may take."""
 
 import pytest
 from harness.link_tables import ScriptedTable

@@ -46,7 +46,7 @@ def test_a_link_on_demand_is_probed_while_it_is_wanted_or_silent() -> None:
 
 
 def test_a_large_cluster_probes_a_broken_link_often_although_nothing_waits_for_it() -> None:
-    """Its broker may be fenced now. When it returns, the old cut must not keep it from leading."""
+    """Its broker may be fenced now. When it returns, the old break must not keep it from leading."""
     script = ScriptedTable(range(2, 202))
     script.miss(2, times=MISSES_BEFORE_BREAK)
     script.miss(3, times=MISSES_BEFORE_BREAK, they_run=False)

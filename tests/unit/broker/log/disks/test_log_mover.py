@@ -121,7 +121,7 @@ def test_a_move_survives_a_crash_at_every_step_whichever_disk_is_missing(loses_p
         disk.power_failure(Random(changes)) if loses_power else disk.crash()
         if not has_crashed:
             assert KEY not in opened(disk.copy(), "/a").logs
-        if not loses_power and "/b/t-0" in disk.folders:  # a fake power cut tears a folder that was just renamed
+        if not loses_power and "/b/t-0" in disk.folders:  # a fake power failure tears a folder that was just renamed
             alone = (opened(disk.copy(), folder).logs.get(KEY) for folder in ("/a", "/b"))
             assert all(content(each, 1) == records for each in alone if each is not None)
         dirs = opened(disk)

@@ -1,4 +1,4 @@
-"""Rules 19 and 27: what a start trusts after a power cut or a failed sync."""
+"""Rules 19 and 27: what a start trusts after a power failure or a failed sync."""
 
 import errno
 from random import Random

@@ -123,7 +123,7 @@ def test_a_truncation_forgets_the_markers_that_it_removes() -> None:
 
 @pytest.mark.rules("18")
 def test_entries_past_the_recovery_point_are_made_again_from_the_batches() -> None:
-    """A power cut may restore an index, or a part of it, that was written before a truncation."""
+    """A power failure may restore an index, or a part of it, that was written before a truncation."""
     disk = FakeFileSystem()
     log = new_log(disk, LARGE)
     write(log, 7, b"a")
@@ -154,13 +154,13 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     if random.random() < 0.5:
         log.truncate_to(Offset(random.randrange(log.log_end_offset)))
     expected = read_committed(log, 0)
-    how = random.choice(["clean", "killed", "power cut"])
+    how = random.choice(["clean", "killed", "power failure"])
     if how == "clean":
         log.close()
-    elif how == "power cut":
+    elif how == "power failure":
         disk.power_failure(random)
     again = reopened(disk, clean=how == "clean", recovery_point=log.recovery_point)
-    if how != "power cut":
+    if how != "power failure":
         assert read_committed(again, 0) == expected
         assert again.producers.states.encode() == log.producers.states.encode()
     found = aborted(again, 0, again.log_end_offset)

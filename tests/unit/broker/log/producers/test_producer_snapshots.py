@@ -73,7 +73,7 @@ def test_no_append_waits_for_the_removal_of_a_file(segment_bytes: int, monkeypat
 
 
 def test_a_truncation_removes_a_snapshot_whose_writing_failed_at_the_last_step() -> None:
-    """It is valid, so a restart would take batches that were cut off for written ones."""
+    """It is valid, so a restart would take batches that were truncated for written ones."""
     disk = FakeFileSystem()
     log = new_log(disk, LARGE)
     disk.fail_next("truncate", errno.ENOSPC, path_end=".snapshot")
@@ -96,7 +96,7 @@ def test_a_truncation_reads_few_headers_of_a_log_of_small_batches(monkeypatch: p
 
 @pytest.mark.parametrize("part", [0.9, 0.5, 0.2, 0.05])
 def test_a_long_truncation_reads_no_more_headers_than_it_removes(part: float, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader that is cut off from the others accepts batches with acks=1 until it learns that it was deposed."""
+    """A leader that is isolated from the others accepts batches with acks=1 until it learns that it was deposed."""
     log = new_log(FakeFileSystem(), LARGE)
     while log.size_bytes < 100 * DISTANCE:
         append(log, b"v", producer_id=1, base_sequence=log.log_end_offset)

@@ -325,7 +325,7 @@ def test_epochs_that_recovery_has_from_the_batches_are_written_down() -> None:
     disk = FakeFileSystem()
     log = new_log(disk)
     append(log, b"value", epoch=3)
-    disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data[:] = b"0\n0\n"  # a power cut has destroyed the last change
+    disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data[:] = b"0\n0\n"  # a power failure has lost the last change
     again = reopened(disk)
     assert again.epoch_cache.entries == ((3, 0),)
     again.close()

@@ -312,7 +312,7 @@ def test_a_start_finds_the_only_batch_that_has_a_producer(position: int) -> None
 
 
 @pytest.mark.mutant("summary_trusted_without_its_epochs")
-@pytest.mark.parametrize("stop", ["kill", "power cut"])
+@pytest.mark.parametrize("stop", ["kill", "power failure"])
 @pytest.mark.parametrize("has_checkpoint", [True, False])
 @pytest.mark.parametrize("is_rolled", [True, False])
 @pytest.mark.parametrize(("deleted_below", "start"), [(25, 0), (25, 15), (25, 25), (170, 0), (170, 25)])
@@ -330,14 +330,14 @@ def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
     kept = log.epoch_cache.between(start, log.log_end_offset)
     before = log.state.stored
     log.advance_log_start_to(Offset(deleted_below))
-    log.state.write(before)  # as after a power cut before the sync, or with an earlier build
+    log.state.write(before)  # as after a power failure before the sync, or with an earlier build
     log.summaries.write_active_if_due(log.producers.states)
     if is_rolled:
         log.roll(0)
     append(log, epoch=3)
     end_offset = log.log_end_offset
     written = content(log)
-    if stop == "power cut":
+    if stop == "power failure":
         log.unsynced.flush_now(end_offset)
     disk.crash()
     if not has_checkpoint:

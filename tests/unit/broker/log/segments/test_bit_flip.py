@@ -1,4 +1,4 @@
-"""A flipped bit is told from sectors that a power cut has lost."""
+"""A flipped bit is told from sectors that a power failure has lost."""
 
 from harness.record_batches import record_batch
 from klamm.broker.log.segments.bit_flip import has_flipped_bit

@@ -1,4 +1,4 @@
-"""Rule 19: a start can tell kill -9 from a power cut, and a complete log from an incomplete one."""
+"""Rule 19: a start can tell kill -9 from a power failure, and a complete log from an incomplete one."""
 
 import asyncio
 import errno

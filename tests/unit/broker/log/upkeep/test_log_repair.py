@@ -149,7 +149,7 @@ def test_a_crash_at_any_step_of_a_repair_loses_nothing(harm: str) -> None:
         with suppress(Killed):
             _repair(log, peer)
             break
-        if harm == "bit":  # a power cut of the fake disk would shorten a file that was only overwritten
+        if harm == "bit":  # a power failure of the fake disk would shorten a file that was only overwritten
             disk.crash()
         else:
             disk.power_failure(Random(steps))

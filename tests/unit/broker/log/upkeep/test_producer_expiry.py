@@ -48,7 +48,7 @@ class Broker:
             log_config_of=lambda _: CONFIG,
             config=LogManagerConfig(producer_id_expiration_ms=EXPIRATION_MS),
         )
-        manager.run_marker.write(BrokerEpoch(1))  # it tells a kill from a power cut
+        manager.run_marker.write(BrokerEpoch(1))  # it tells a kill from a power failure
         return manager
 
     @property

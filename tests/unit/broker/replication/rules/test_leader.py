@@ -519,7 +519,7 @@ def test_a_follower_behind_a_broken_link_leaves_the_isr_early() -> None:
     [
         pytest.param((2, 3), (3,), 2, (1, 2, 3), id="the other follower is late too"),
         pytest.param((2, 3), (2, 3), 1, (1, 2, 3), id="the leader is isolated"),
-        pytest.param((3,), (2, 3), 2, (1, 2, 3), id="the other follower is cut too"),
+        pytest.param((3,), (2, 3), 2, (1, 2, 3), id="the other link is broken too"),
         pytest.param((3,), (3,), 3, (1, 2, 3), id="too few would be left to commit"),
         pytest.param((3,), (3,), 1, (1, 3), id="only one copy would be left"),
         pytest.param((), (3,), 2, (1, 2, 3), id="no record waits"),

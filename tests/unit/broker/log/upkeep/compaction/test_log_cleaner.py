@@ -632,7 +632,7 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
 @pytest.mark.rules("18")
 @pytest.mark.job("slow")
 @pytest.mark.parametrize(
-    ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power cut", "another power cut"]
+    ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power failure", "another power failure"]
 )
 def test_a_crash_at_any_step_of_a_cleaning_loses_and_revives_nothing(power: bool, seed: int) -> None:
     original, clock, before = prepared(seed)
