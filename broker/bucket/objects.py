@@ -94,7 +94,7 @@ class Block(NamedTuple):
         :raises DamagedObjectError: these are not its bytes.
         """
         if len(data) != self.size_bytes or crc32c(data) != self.crc:
-            flaw = "is cut short" if len(data) < self.size_bytes else "fails its checksum"
+            flaw = "is truncated" if len(data) < self.size_bytes else "fails its checksum"
             raise DamagedObjectError(f"{self.key} {flaw} at offsets {self.base_offset} to {self.end_offset - 1}")
 
 

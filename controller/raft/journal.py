@@ -87,7 +87,7 @@ class Journal(LibraryJournal):
             )
         journal = cls(file_system, path, votes, scan.entries, scan.offsets, scan.end)
         if scan.torn:
-            logger.warning("journal_tail_cut file=%s offset=%d bytes=%d", path, scan.end, len(data) - scan.end)
+            logger.warning("journal_tail_truncated file=%s offset=%d bytes=%d", path, scan.end, len(data) - scan.end)
         journal._file.truncate(scan.end)
         # A process that was killed between write and sync leaves bytes that are only in the page cache. If a sync had
         # failed, the kernel considers them written and would skip them. So they are written again.

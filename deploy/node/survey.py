@@ -177,7 +177,7 @@ def read_report(path: Path) -> Survey:
             packed = base64.b64decode(part.partition(_REPORT_END)[0])
             survey.MergeFromString(decompressor.decompress(packed, REPORT_BYTES_MAX // len(parts)))
             if not decompressor.eof:  # its checksum is at the end
-                raise ValueError("it is cut off")
+                raise ValueError("it is truncated")
     except ValueError, zlib.error, DecodeError:
         message = f"{path} is no report, or is damaged; create it again with `klamm recover --save-report`"
         raise RecoveryError(message) from None

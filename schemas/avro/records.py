@@ -141,7 +141,7 @@ class _Reader:
                 raw = getattr(self._decoder, f"read_{_method(schema)}")()
             if schema.kind not in INTEGERS or raw in INTEGERS[schema.kind]:
                 return shown(raw, schema)
-        raise InvalidRecordError(f"{path} is cut off, or is not a valid {notation(schema) or schema.kind}")
+        raise InvalidRecordError(f"{path} is truncated, or is not a valid {notation(schema) or schema.kind}")
 
 
 def _encoded(value: Any, schema: Type, path: str, *, form: _Form = "json") -> bytes:

@@ -44,7 +44,7 @@ def why_unreadable(descriptor: Any, data: bytes, path: str, depth: int = 0) -> s
                 return f"{path.partition('.')[0]} is nested too deeply"
             if field.message_type and content is not None:
                 return why_unreadable(field.message_type, content, f"{path}.{field.name}", depth + 1)
-            return f"{path}.{field.name} is cut off or is not a valid {type_name(field)}"
+            return f"{path}.{field.name} is truncated or is not a valid {type_name(field)}"
     return f"{path} has bytes that are not a field"
 
 

@@ -48,7 +48,7 @@ class Cursor:
     def long(self, path: str) -> i64:
         """Reads a zigzag varint. The sign is kept apart, so that 63 bits are enough for the rest."""
         if self.position >= self.end:
-            raise InvalidRecordError(f"{path} is cut off")
+            raise InvalidRecordError(f"{path} is truncated")
         byte: i64 = self.data[self.position]
         self.position += 1
         sign = byte & 1
@@ -56,7 +56,7 @@ class Cursor:
         shift: i64 = 6
         while byte > 0x7F:
             if self.position >= self.end:
-                raise InvalidRecordError(f"{path} is cut off")
+                raise InvalidRecordError(f"{path} is truncated")
             byte = self.data[self.position]
             self.position += 1
             if shift == 62 and byte > 1:
@@ -98,7 +98,7 @@ class Spans(Node):
     def read(self, cursor: Cursor) -> None:
         size = cursor.long(self.path) if self.size < 0 else self.size
         if size < 0 or size > cursor.end - cursor.position:
-            raise InvalidRecordError(f"{self.path} is cut off, or has a wrong length")
+            raise InvalidRecordError(f"{self.path} is truncated, or has a wrong length")
         self.count += 1
         write_i64_le(self.notes, cursor.position)
         cursor.position += size

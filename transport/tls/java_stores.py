@@ -133,7 +133,7 @@ class _Reader:
     def take(self, size: int) -> bytes:
         start, self._position = self._position, self._position + size
         if self._position > len(self._data):
-            raise ValueError("the store is cut off")
+            raise ValueError("the store is truncated")
         return self._data[start : self._position]
 
     def number(self, size: int = 4) -> int:

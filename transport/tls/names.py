@@ -122,7 +122,7 @@ def der_elements(data: bytes) -> list[bytes]:
         start = _content_start(data) if len(data) > 1 else 2
         end = start + int.from_bytes(data[2:start] or data[1:2])
         if end > len(data):
-            raise ValueError("a DER element is cut off")
+            raise ValueError("a DER element is truncated")
         contents.append(data[start:end])
         data = data[end:]
     return contents

@@ -170,7 +170,7 @@ class LogReader:
                     raise LargeBatchError
             data = self._pread(segment, position, size, size, base_offset, reads)  # to add the rest would copy it
             if len(data) <= size_before:
-                raise DamagedBatchError("the file was cut short")
+                raise DamagedBatchError("the file was truncated")
             trimmed = trim()
         if trimmed.flaw and trimmed.end == trimmed.start:
             raise DamagedBatchError(trimmed.flaw)

@@ -483,7 +483,7 @@ class LogLoader:
         segment, *dropped = self._segments[index:]
         scanned = self._scanned[base_offset]
         logger.warning(
-            "log_cut_by_recovery partition=%s path=%s size=%d segments_dropped=%d reason=%s",
+            "log_truncated_by_recovery partition=%s path=%s size=%d segments_dropped=%d reason=%s",
             *(self._name, segment.path, position, len(dropped), reason),
         )
         is_torn = scanned.end_offset <= end_offset and not any(later.size for later in dropped)
@@ -492,7 +492,7 @@ class LogLoader:
             reached = max(self._end_offset, self._segments[-1].base_offset)
             self._set_aside(self._place, Tail(self._segments[index:], position, end_offset, reached))
         self._shorten(
-            f"it was cut at offset {end_offset} ({reason})", drops_records=not is_torn, may_be_unsynced=is_torn
+            f"it was truncated at offset {end_offset} ({reason})", drops_records=not is_torn, may_be_unsynced=is_torn
         )
         self._remove(dropped)
         del self._segments[index + 1 :]

@@ -218,7 +218,7 @@ def test_a_torn_tail_that_was_never_synced_is_truncated(cluster: LocalCluster, v
     cluster.start_node(victim)
     _change_metadata(cluster, 1)
     _assert_follows(cluster, victim)
-    assert f"journal_tail_cut file={path}" in node_log(cluster, victim)[logged_before:]
+    assert f"journal_tail_truncated file={path}" in node_log(cluster, victim)[logged_before:]
 
 
 @pytest.mark.rules("25")

@@ -102,7 +102,7 @@ def test_a_torn_end_that_was_never_synced_is_truncated(caplog: pytest.LogCapture
     for kept_bytes in range(end, journal.size_bytes):
         disk.replace(PATH, intact[:kept_bytes] + bytes(len(intact) - kept_bytes))
         assert reopen(disk) == before
-    assert "journal_tail_cut" in caplog.text
+    assert "journal_tail_truncated" in caplog.text
 
 
 def test_a_truncated_end_takes_new_entries() -> None:

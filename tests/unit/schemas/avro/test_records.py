@@ -85,8 +85,8 @@ def test_values_that_do_not_fit(kind: Any, value: Any, message: str) -> None:
 @pytest.mark.parametrize(
     ("kind", "data", "message"),
     [
-        ("string", b"\x08ab", "Order.a is cut off, or is not a valid string"),
-        ("long", b"\x80", "Order.a is cut off, or is not a valid long"),
+        ("string", b"\x08ab", "Order.a is truncated, or is not a valid string"),
+        ("long", b"\x80", "Order.a is truncated, or is not a valid long"),
         ("int", b"\0\0", "it has more bytes than its schema says"),
         (["null", "int"], b"\1", "Order.a has a branch that its schema does not have"),
         (NULLS, b"\xfe\xff\xff\xff\x7f\0", "Order.a claims too many items"),
