@@ -299,7 +299,7 @@ class ClusterClient:
 
     def _candidates(self) -> list[BrokerAddress]:
         """Returns the brokers to ask, each once. The one that was asked last comes last, so that a broker that is
-        broken off is rarely asked twice in a row.
+        isolated is rarely asked twice in a row.
         """
         known = [BrokerAddress(broker.host, broker.port) for broker in self.cache.brokers.values()]
         self.random.shuffle(known)

@@ -6,7 +6,7 @@ it grows with the time that the last answers took, so that a narrow or full link
     state      when
     ANSWERING  a probe has been answered since the last miss
     SILENT     after a miss. The other node may be dead, stalled or unreachable
-    BROKEN        after three misses in a row, if its reports show that the other node was running during them
+    BROKEN     after three misses in a row, if its reports show that the other node was running during them
 
 Only a break has consequences for replication. A node that is dead or stalled makes no reports, so its link stays
 silent, and its heartbeats decide what happens to it (`controller/liveness.py`).

@@ -9,7 +9,7 @@ folder's checkpoint, which knows the latest epoch as of a few seconds ago.
     the first batch, unless its epoch ends with it   the batch         it gets the epoch of the checkpoint
     one batch otherwise                              the checkpoint    it is rebuilt
     the checkpoint lacks a committed epoch           the checkpoint    it is rebuilt
-    unsynced batches after a power failure               unknown           the log is truncated there (rule 18)
+    unsynced batches after a power failure           unknown           the log is truncated there (rule 18)
 
 The last kind may be the rest of a truncation, whose old batches have come back between or after new ones. If only the
 last batch is in doubt, the lower epoch is taken: a leader then has the batch truncated and copied again.

@@ -2,7 +2,7 @@
 
     the range                             what is done                      after a crash in between
     has room for the same bytes           they are written over it          it is still damaged
-    is the end of its segment             it is truncated, and they are       the segment ends too early, which is a
+    is the end of its segment             it is truncated, and they are     the segment ends too early, which is a
                                           appended, or begin a new segment  damaged range
     anything else: other bytes of a       the file is copied with them,     there is the old file or the new one
     compacted peer, a bad sector          and the copy takes its name
