@@ -172,9 +172,10 @@ def tools(job: Job) -> None:
 
 @job_in("areas")
 def workflows(job: Job) -> None:
-    """The workflows of GitHub, and the scripts in them."""
+    """The workflows of GitHub, the scripts in them, and the Python that their jobs get."""
     job.require("actionlint")
     job.run("actionlint .github/workflows/*.yml")
+    job.tests(workers=0)
 
 
 # The search looks for new bugs every night. A failure here is a bug to fix, and no reason to repeat other jobs.

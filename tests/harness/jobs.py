@@ -56,7 +56,7 @@ JOB_OF_FOLDER: Final = {
 }
 """The folders are below tests/. The innermost one that contains a file decides."""
 
-JOBS_WITHOUT_A_FOLDER: Final = ("lint", "main-paths", "long", "compiled", "java", "site")
+JOBS_WITHOUT_A_FOLDER: Final = ("lint", "main-paths", "long", "compiled", "java", "site", "workflows")
 JOBS: Final = sorted({*JOB_OF_FOLDER.values(), *JOBS_WITHOUT_A_FOLDER})
 
 _CASE_NUMBER: Final = pytest.StashKey[int]()

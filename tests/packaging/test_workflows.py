@@ -1,8 +1,9 @@
-"""A release publishes only what its own build jobs have made, with tools that are locked."""
+"""GitHub's jobs get a Python that can run them, and a release publishes only what it has built with locked tools."""
 
 import re
 import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -10,12 +11,42 @@ import pytest
 import yaml
 from harness.repository import ROOT
 from harness.samples import sample
+from packaging.specifiers import SpecifierSet
 
 WORKFLOWS = ROOT / ".github" / "workflows"
 RELEASE = yaml.safe_load((WORKFLOWS / "release.yml").read_text())
 ONLY_TEST = {"tests", "audit", "try-wheels"}
 """These may run any package, because nothing that they make is published."""
 TRUSTED = {name: job for name, job in RELEASE["jobs"].items() if name not in ONLY_TEST}
+JOBS = {
+    f"{file.stem}/{name}": job
+    for file in sorted(WORKFLOWS.iterdir())
+    for name, job in yaml.safe_load(file.read_text())["jobs"].items()
+}
+NEEDS_PYTHON = re.compile(r"(?<![\w./-])(python[\d.]*|pip|make|\.ci/run)(?!\S)")
+
+
+def python_versions(job: dict[str, Any], inputs: dict[str, str]) -> list[str]:
+    """Returns the versions that a step with actions/setup-python installs, in any run of its job."""
+    if "python-version-file" in inputs:
+        return (ROOT / inputs["python-version-file"]).read_text().split()
+    if from_matrix := re.fullmatch(r"\$\{\{ matrix\.(\w+) \}\}", inputs["python-version"]):
+        return job["strategy"]["matrix"][from_matrix[1]]
+    return inputs["python-version"].split()
+
+
+@pytest.mark.job("workflows")
+@pytest.mark.parametrize("job", JOBS.values(), ids=JOBS)
+def test_a_job_sets_up_a_supported_python_before_it_needs_one(job: dict[str, Any]) -> None:
+    """A runner's own Python is older than the project's, and actionlint does not know that."""
+    supported = SpecifierSet(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"])
+    versions: list[str] = []
+    for step in job.get("steps", []):
+        if step.get("uses", "").startswith("actions/setup-python@"):
+            versions = python_versions(job, step["with"])
+            assert [version for version in versions if version not in supported] == []
+        elif command := NEEDS_PYTHON.search(step.get("run", "")):
+            assert versions, f"{command[0]} would get the runner's own Python; use actions/setup-python first"
 
 
 def test_every_action_is_pinned_to_a_commit() -> None:
