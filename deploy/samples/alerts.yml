@@ -1,5 +1,7 @@
 # Alerts for Prometheus: rule_files: [alerts.yml]. They expect the job "kafka" and the label kafka_cluster, as in
 # docs/operations/monitoring.md. The annotation `page` names the section of Klamm's documentation that says what to do.
+# In Kubernetes, clusters in different namespaces may have the same name, so the rules also use the label `namespace`.
+# The Prometheus operator adds it. Where it is missing, the name alone counts.
 groups:
   - name: kafka
     rules:
@@ -24,7 +26,7 @@ groups:
           or klamm_broker_notices{severity="warning"} > 0
           or klamm_controller_problems{severity="warning"} > 0
           or klamm_controller_notices{severity="warning"} > 0)
-          unless on (kafka_cluster, instance, kind) ALERTS{alertname=~"KafkaGroupStalled|KafkaCertificateExpires"}
+          unless on (namespace, kafka_cluster, instance, kind) ALERTS{alertname=~"KafkaGroupStalled|KafkaCertificateExpires"}
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -49,8 +51,8 @@ groups:
       # This needs no living node. It looks back for a day, because Prometheus forgets a target whose pod is gone.
       - alert: KafkaNoActiveController
         expr: >-
-          count by (kafka_cluster) (count_over_time(up{job="kafka"}[1d]))
-          unless sum by (kafka_cluster) (kafka_controller_kafkacontroller_activecontrollercount) > 0
+          count by (namespace, kafka_cluster) (count_over_time(up{job="kafka"}[1d]))
+          unless sum by (namespace, kafka_cluster) (kafka_controller_kafkacontroller_activecontrollercount) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -59,7 +61,7 @@ groups:
           page: docs/operations/troubleshooting.md#the-whole-cluster-is-down
 
       - alert: KafkaOfflinePartitions
-        expr: sum by (kafka_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
+        expr: sum by (namespace, kafka_cluster) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -68,7 +70,7 @@ groups:
           page: docs/operations/troubleshooting.md#what-the-status-says
 
       - alert: KafkaUnderMinIsr
-        expr: sum by (kafka_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
+        expr: sum by (namespace, kafka_cluster) (kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -77,7 +79,7 @@ groups:
           page: docs/operations/troubleshooting.md#what-the-status-says
 
       - alert: KafkaUnderReplicated
-        expr: sum by (kafka_cluster) (kafka_server_replicamanager_underreplicatedpartitions) > 0
+        expr: sum by (namespace, kafka_cluster) (kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -99,7 +101,7 @@ groups:
         expr: >-
           klamm_certificate_expiry_seconds - time() < 14 * 86400
           unless klamm_certificate_expiry_seconds - time() >= klamm_certificate_lifetime_seconds / 4
-          unless on (kafka_cluster, instance) (klamm_broker_problems{kind="certificate_expired"} > 0
+          unless on (namespace, kafka_cluster, instance) (klamm_broker_problems{kind="certificate_expired"} > 0
           or klamm_controller_problems{kind="certificate_expired"} > 0)
         labels: {severity: warning, kind: certificate_expires}
         annotations:

@@ -21,7 +21,7 @@ groups:
           page: docs/operations/troubleshooting.md#what-the-status-says
 
       - alert: SchemaRegistryErrors
-        expr: sum by (kafka_cluster, instance) (increase(klamm_registry_requests_total{status=~"5.."}[5m])) > 0
+        expr: sum by (namespace, kafka_cluster, instance) (increase(klamm_registry_requests_total{status=~"5.."}[5m])) > 0
         for: 10m
         labels: {severity: warning}
         annotations:

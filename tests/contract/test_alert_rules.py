@@ -42,8 +42,8 @@ def firing(folder: Path, history: Mapping[str, str], *labels: str) -> set[tuple[
     return {tuple(each[name] for name in labels) for each in found}
 
 
-def node(number: int, *, up: str, active: str, cluster: str = "shop") -> dict[str, str]:
-    labels = f'{{job="kafka",kafka_cluster="{cluster}",instance="{cluster}-{number}"}}'
+def node(number: int, *, up: str, active: str, cluster: str = "shop", namespace: str = "") -> dict[str, str]:
+    labels = f'{{job="kafka",namespace="{namespace}",kafka_cluster="{cluster}",instance="{cluster}-{number}"}}'
     return {f"up{labels}": up, f"{ACTIVE}{labels}": active}
 
 
@@ -111,6 +111,45 @@ def test_a_cluster_without_a_living_node_is_critical(tmp_path: Path, up: str) ->
     alerts = firing(tmp_path, history, "severity", "kafka_cluster")
     assert ("critical", "shop") in alerts
     assert {cluster for _, cluster in alerts} == {"shop"}
+
+
+def test_a_cluster_of_the_same_name_in_another_namespace_does_not_hide_an_outage(tmp_path: Path) -> None:
+    history = node(1, up="1x9 stale", active="1x9 stale", namespace="production")
+    history |= node(1, up="1x60", active="1x60", namespace="staging")
+    assert firing(tmp_path, history, "severity", "namespace") == {("critical", "production")}
+
+
+def in_namespace(namespace: str, history: Mapping[str, str]) -> dict[str, str]:
+    """Adds the label that the Prometheus operator gives to every target."""
+    return {series.replace("{", f'{{namespace="{namespace}",'): values for series, values in history.items()}
+
+
+@pytest.mark.parametrize(
+    ("staging", "production", "names"),
+    [
+        (STALLED | STALL_TIMES, STALLED, ("KafkaGroupStalled", "KafkaProblem")),
+        (EXPIRED, EXPIRY, ("KafkaCriticalProblem", "KafkaCertificateExpires")),
+    ],
+)
+def test_an_alert_does_not_replace_one_in_another_namespace(
+    tmp_path: Path, staging: dict[str, str], production: dict[str, str], names: tuple[str, str]
+) -> None:
+    history = in_namespace("staging", staging) | in_namespace("production", production)
+    assert firing(tmp_path, history, "namespace", "alertname") == {("staging", names[0]), ("production", names[1])}
+
+
+@pytest.mark.parametrize(
+    "metric",
+    [
+        "kafka_controller_kafkacontroller_offlinepartitionscount",
+        "kafka_server_replicamanager_underminisrpartitioncount",
+        "kafka_server_replicamanager_underreplicatedpartitions",
+    ],
+)
+def test_each_namespace_gets_its_own_alert_about_partitions(tmp_path: Path, metric: str) -> None:
+    partitions = {f"{metric}{{{NODE}}}": "1x60"}
+    history = in_namespace("staging", partitions) | in_namespace("production", partitions)
+    assert firing(tmp_path, history, "namespace") == {("staging",), ("production",)}
 
 
 def test_the_loss_of_most_controllers_is_critical(tmp_path: Path) -> None:
