@@ -127,6 +127,9 @@ monitoringFrom:
 
 # Whether the Prometheus operator collects the metrics.
 serviceMonitor: false
+# Labels for the ServiceMonitors. A Prometheus may take only those with a certain label: that of kube-prometheus-stack
+# needs `release` with the name of its own Helm release.
+serviceMonitorLabels: {}
 # With ACLs, the metrics need a token. By default, the chart creates the secret RELEASE-metrics with the key `token`.
 # To choose the token yourself, as you should under Argo CD, name a secret with that key.
 metricsSecretName: ""

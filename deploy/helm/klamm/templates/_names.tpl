@@ -43,6 +43,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
+{{- /* Its argument is a list of the chart's own labels as YAML, and the values. The user's labels win. */}}
+{{- define "klamm.serviceMonitorLabels" -}}
+{{- $added := include "klamm.texts" (list "serviceMonitorLabels" (last .).serviceMonitorLabels) | fromYaml -}}
+{{- mergeOverwrite (first . | fromYaml) $added | toYaml -}}
+{{- end }}
+
 {{- /* Another name, so that nothing which selects nodes selects the registry. */}}
 {{- define "klamm.registrySelector" -}}
 app.kubernetes.io/name: klamm-registry

@@ -177,7 +177,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ $name | quote }}
-  labels: {{- include "klamm.registryLabels" . | nindent 4 }}
+  labels: {{- include "klamm.serviceMonitorLabels" (list (include "klamm.registryLabels" .) .Values) | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "klamm.registrySelector" . | nindent 6 }}

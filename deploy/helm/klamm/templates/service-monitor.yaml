@@ -5,7 +5,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "klamm.name" . | quote }}
-  labels: {{- include "klamm.labels" . | nindent 4 }}
+  labels: {{- include "klamm.serviceMonitorLabels" (list (include "klamm.labels" .) .Values) | nindent 4 }}
 spec:
   selector:
     matchLabels: {{- include "klamm.selector" . | nindent 6 }}

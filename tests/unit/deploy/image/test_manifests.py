@@ -463,6 +463,17 @@ def test_the_metrics_of_an_open_cluster_need_no_token():
     assert "metrics" not in str(chart_manifests(serviceMonitor=True, allowInsecure=True))
 
 
+def test_the_service_monitors_get_the_labels_by_which_prometheus_selects_them():
+    values = {"serviceMonitor": True, "registry": {"enabled": True}}
+    added = {"release": "prometheus", "scraped": True, "app.kubernetes.io/name": "mine"}
+    plain, labeled = chart_manifests(**values), chart_manifests(**values, serviceMonitorLabels=added)
+    monitors = [manifest for manifest in plain if manifest["kind"] == "ServiceMonitor"]
+    assert len(monitors) == 2
+    for monitor in monitors:
+        monitor["metadata"]["labels"] |= added | {"scraped": "true"}
+    assert labeled == plain
+
+
 def test_the_pods_can_get_a_workload_identity():
     annotations = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/klamm"}
     manifests = chart_manifests(
