@@ -85,7 +85,7 @@ _DEFAULTS: Final = {
         "30000",
         "",
         "a slow follower is removed from the in-sync replicas after 10 s, and then no longer delays acks=all; "
-        "unless you set this, one behind a cut link is removed after about 4 s",
+        "unless you set this, one behind a broken link is removed after about 4 s",
     ),
     "broker.session.timeout.ms": (
         "9000",

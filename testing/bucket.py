@@ -3,18 +3,17 @@
 from __future__ import annotations  # noqa: TID251 - `inspect.signature` would miss the types that are imported late
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any
 
 from ..deploy.machine.errors import ClusterStateError
 from ..faults.fault_rule import BUCKET, Action, FaultRule, Selector
-from .fault_target import Added
 from .waiting import NotYet, wait_for
 
 if TYPE_CHECKING:
     from ..deploy.local import LocalCluster
 
 
-class Bucket(Generic[Added]):
+class Bucket[Added]:
     """The bucket of a test cluster. Each fault ends with `remove()`, its `with` block or the test.
 
     Example:

@@ -176,7 +176,7 @@ class BrokerConfig:
         10_000,
         parse_int(minimum=100),
         "A follower that has not caught up with the leader for this long is removed from the in-sync replicas (ISR). "
-        "Unless you set this, a follower behind a [cut link](../internals/failure-detection.md) can be removed sooner.",
+        "Unless you set this, a follower behind a [broken link](../internals/failure-detection.md) can leave sooner.",
     )
     replica_receive_buffer_bytes: int = setting(
         "replica.socket.receive.buffer.bytes",

@@ -23,7 +23,7 @@ from campaigns.cluster.hosts import Network
 from campaigns.faults.injector import Injector, Testbed, describe_error
 from campaigns.faults.plan import FaultKind
 from campaigns.faults.schedules import OneAtATime, Overlapping
-from campaigns.workload import Checker, Options, Report, W, Workload, say
+from campaigns.workload import Checker, Options, Report, Workload, say
 
 
 @dataclass(frozen=True)

@@ -21,7 +21,7 @@ from campaigns.cluster.broken_routes import union
 from campaigns.cluster.hosts import Route
 from campaigns.faults.plan import PlannedFault
 from campaigns.history.history import Fault
-from campaigns.workload import W, Workload, say
+from campaigns.workload import Workload, say
 
 CLAIM_SECONDS_MAX: Final = 60.0
 
