@@ -67,7 +67,8 @@ class SentRequest(NamedTuple):
 
 
 type Results = list[tuple[SentBatch, PartitionProduceResponse]]
-type OnResponse = Callable[[Results], None]
+type OnResponse = Callable[[Results, int], None]
+"""It also gets how many milliseconds the response has taken."""
 type OnBroken = Callable[["ProduceStream", list[SentBatch], KafkaError], None]
 
 
@@ -92,6 +93,7 @@ class ProduceStream:
         self._writing = False
         self.address: BrokerAddress | None = None  # the address of the open call
         self.retry_at_ms = 0  # set by the owner after the stream broke
+        self.last_response_took_ms = 0
         self.login_error: KafkaError | None = None  # why no stream can be opened
         self._destination: BrokerAddress | None = None  # of the latest attempt to open a call
         self._channels = channels
@@ -124,16 +126,20 @@ class ProduceStream:
         return self._login_began_ms if oldest is None else max(oldest, self._progress_at_ms)
 
     @property
-    def gathers_until_ms(self) -> int:
-        """Until when small batches should wait for more records, unless the broker responds earlier; 0 if not at all.
+    def unanswered_since_ms(self) -> int | None:
+        """When the request was sent whose response small batches should wait for; None if there is none.
 
         Only the latest request counts, because an earlier one may be stuck on a single partition. With acks=0, the
         program has asked not to wait for responses.
         """
         latest = self._requests.get(self._latest_request_id)
-        if latest is None or self._without_acks:
-            return 0
-        return latest.sent_at_ms + GATHER_MS_MAX
+        return None if latest is None or self._without_acks else latest.sent_at_ms
+
+    @property
+    def gathers_until_ms(self) -> int:
+        """Until when small batches wait for more records, unless the broker responds earlier; 0 if not at all."""
+        sent_at_ms = self.unanswered_since_ms
+        return 0 if sent_at_ms is None else sent_at_ms + GATHER_MS_MAX
 
     def is_ready(self, address: BrokerAddress) -> bool:
         """Returns whether `send` may be called. If not, ask again after any of the callbacks."""
@@ -326,7 +332,8 @@ class ProduceStream:
         for entry in sent.batches.values():
             missing = PartitionProduceResponse(error_code=RequestTimedOutError.error_code, base_offset=-1)
             results.append((entry, missing))
-        self._on_response(results)
+        self.last_response_took_ms = self._clock.monotonic_ms() - sent.sent_at_ms
+        self._on_response(results, self.last_response_took_ms)
 
     def _ended(self, call: Any, error: KafkaError | None) -> None:
         if call is self._call:

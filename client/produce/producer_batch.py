@@ -46,6 +46,7 @@ class ProducerBatch:
         "producer_epoch",
         "producer_id",
         "record_count",
+        "round_ends_ms",
         "serial",
         "size_bytes",
         "span",
@@ -59,6 +60,7 @@ class ProducerBatch:
         self.serial = serial  # its order among the batches of the partition
         self.span = 0  # room for the serials of its parts, see PartitionQueue.replace
         self.created_ms = created_ms
+        self.round_ends_ms = 0  # until when it may wait for responses, see `rounds.py`
         self.record_count = 0
         self.size_bytes = 0  # the size of the records before compression
         self.data: bytearray | None = None

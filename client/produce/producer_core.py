@@ -261,6 +261,8 @@ class ProducerCore:
             self.ledger.note_sender(owner)
         if self.transactions is not None and (watched := self.transactions.watched) is not None:
             watched.add(owner)
+        if self._is_async and self._sender.rounds.note_record(batch, is_first=not index):
+            self._sender.wake()
         batch.owner = None  # in case Ctrl-C interrupts the next lines
         batch.owners.runs.append(Run(index, owner, time.monotonic()))
         batch.owner = owner

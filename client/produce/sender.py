@@ -6,7 +6,8 @@ broker whose stream is ready, it sends a request with at most one batch per part
 only new metadata shows that there is another leader.
 
 A request costs far more than a small record does. So while a broker has not answered, small batches wait briefly and
-then go out together. If one batch is urgent, the others go with it.
+then go out together. If one batch is urgent, the others go with it. `rounds.py` says when they also wait for other
+brokers.
 """
 
 import asyncio
@@ -37,6 +38,7 @@ from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, Results, SentBatch
 from .producer_batch import ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
+from .rounds import Rounds
 from .transaction_manager import TransactionManager
 
 logger = logging.getLogger(__name__)
@@ -112,6 +114,7 @@ class Sender:
         # With acks=0 nothing is sent again, so wait longer for a slow broker, such as one that enforces a quota.
         self._timeout_ms = config.delivery_timeout_ms if config.acks == 0 else config.request_timeout_ms
         self._streams: dict[int, ProduceStream] = {}
+        self.rounds = Rounds(self._streams.values())
         self._producer_ids = ProducerIdSource(
             cluster,
             timeout_ms=config.request_timeout_ms,
@@ -251,8 +254,8 @@ class Sender:
                     if stream.login_error is not None:
                         for queue, _ in queues:
                             queue.last_error = stream.describe_failure(stream.login_error)
-                elif stream.gathers_until_ms > now_ms and not self._has_urgent(queues):
-                    due_times_ms.append(stream.gathers_until_ms)
+                elif (gathers_until_ms := self._gathers_until_ms(stream, queues)) > now_ms:
+                    due_times_ms.append(gathers_until_ms)
                 elif stream.is_ready(address):
                     outgoing.append((stream, address, self._take(broker_id, queues)))
             self._has_unsent = any(queue.waiting for queue in self._accumulator.active.values())
@@ -265,8 +268,9 @@ class Sender:
             self._metadata.want()
         self._set_timer(now_ms, min(due_times_ms, default=None))
 
-    def _has_urgent(self, queues: list[tuple[PartitionQueue, Leader]]) -> bool:
-        return any(self._accumulator.is_urgent(queue) for queue, _ in queues)
+    def _gathers_until_ms(self, stream: ProduceStream, queues: list[tuple[PartitionQueue, Leader]]) -> int:
+        until_ms = max(stream.gathers_until_ms, self.rounds.wait_until_ms([queue.waiting[0] for queue, _ in queues]))
+        return 0 if until_ms and any(self._accumulator.is_urgent(queue) for queue, _ in queues) else until_ms
 
     def _fail_for_lost_schemas(self) -> None:
         """Fails all unfinished batches. Registering the schemas again would not help, as they would get other ids."""
@@ -401,13 +405,16 @@ class Sender:
 
     # --- answers --------------------------------------------------------------------------------------------------
 
-    def _on_response(self, results: Results) -> None:
+    def _on_response(self, results: Results, took_ms: int) -> None:
         for sent, response in results:
             self._on_result(sent, response)
-        if self._accumulator.active:
-            # One iteration later, so that the tasks which get their results can first add their next records.
-            self._loop.call_soon(self.wake_here)
-        self._deliver()
+        if not self._accumulator.active:
+            self._deliver()
+            return
+        # One iteration later, so that the tasks which get their results can first add their next records.
+        self._loop.call_soon(self.wake_here)
+        with self.rounds.waking_tasks(took_ms):
+            self._deliver()
 
     def _on_result(self, sent: SentBatch, response: PartitionProduceResponse) -> None:
         queue, batch, attempt = sent

@@ -9,7 +9,7 @@ from harness.fake_broker import FakeBroker, FakeCluster
 from harness.fake_controllers import until
 from harness.sdk_producer import HOUR_MS, run
 from klamm.client import AsyncDeliveryFuture, AsyncProducer
-from klamm.client.produce import produce_stream
+from klamm.client.produce import produce_stream, rounds
 from klamm.proto.broker_pb2 import ProduceRequest, ProduceResponse
 
 STUCK = 0
@@ -138,3 +138,84 @@ def test_flush_returns_after_the_callbacks_of_all_records_in_a_response() -> Non
         assert len(reported) == 3
 
     run(body, brokers=1, partitions=3)
+
+
+@pytest.fixture
+def endless_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rounds, "PATIENCE_FACTOR", HOUR_MS)
+    monkeypatch.setattr(rounds, "ROUND_MS_MAX", HOUR_MS)
+
+
+async def begin_round(cluster: FakeCluster, producer: AsyncProducer) -> AsyncDeliveryFuture:
+    """Leaves the first broker with an unanswered request, and returns a record for the second that follows a result."""
+    slow = cluster.brokers[0]
+    slow.pause()
+    await producer.send("orders", b"unanswered", partition=0)
+    await until(lambda: slow.waiting > 0)
+    await producer.send_and_wait("orders", b"answered", partition=1)
+    return await producer.send("orders", b"next", partition=1)
+
+
+@pytest.mark.usefixtures("endless_rounds")
+def test_tasks_stay_in_step_across_brokers() -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        async def handle(first: int) -> None:
+            for step in range(5):
+                await producer.send_and_wait("orders", b"x", partition=(first + step * (1 + first % 2 * 4)) % 6)
+
+        await producer.partitions_for("orders")
+        await asyncio.gather(*map(handle, range(6)))
+        assert len(batches_per_request(cluster)) == 3 * 5
+
+    run(body, brokers=3, partitions=6)
+
+
+@pytest.mark.usefixtures("endless_rounds")
+@pytest.mark.parametrize("partition", [1, 4])
+@pytest.mark.parametrize("is_same_task", [False, True])
+def test_a_record_that_follows_no_result_ends_the_wait_for_the_round(partition: int, is_same_task: bool) -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        waiting = await begin_round(cluster, producer)
+        await producer.send("orders", FULL, partition=2)  # a request for the third broker shows that the sender has run
+        await until(lambda: cluster.partition("orders", 2).end_offset > 0)
+        assert cluster.partition("orders", 1).values() == [b"answered"]
+        sending = producer.send_and_wait("orders", b"at random", partition=partition)
+        await (sending if is_same_task else asyncio.create_task(sending))
+        await waiting
+        cluster.brokers[0].resume()
+
+    run(body, brokers=3, partitions=6)
+
+
+@pytest.mark.usefixtures("endless_rounds")
+def test_flush_does_not_wait_for_the_round() -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        waiting = await begin_round(cluster, producer)
+        flush = asyncio.create_task(producer.flush())
+        await waiting
+        cluster.brokers[0].resume()
+        await flush
+
+    run(body, brokers=2, partitions=2)
+
+
+def test_a_round_ends_without_the_response_of_a_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("klamm.client.produce.sender._TICK_S", HOUR_MS / 1000)  # only the round's own timer is left
+
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        assert (await (await begin_round(cluster, producer))).offset == 1
+        cluster.brokers[0].resume()
+
+    run(body, brokers=2, partitions=2)
+
+
+@pytest.mark.usefixtures("endless_rounds")
+def test_a_round_does_not_wait_for_a_broker_that_was_slow() -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        await producer.send_and_wait("orders", b"slow", partition=0)
+        [stream] = producer._started()._sender._streams.values()
+        stream.last_response_took_ms = 2 * HOUR_MS
+        assert (await (await begin_round(cluster, producer))).offset == 1
+        cluster.brokers[0].resume()
+
+    run(body, brokers=2, partitions=2)

@@ -1,0 +1,76 @@
+"""Keeps tasks in step that each send their next record as soon as the last one is written.
+
+A response wakes the tasks of one broker, but their next records go to all brokers. If those left at once, each request
+would carry only a part of the tasks. So they wait for the other brokers' responses, and all tasks share the next round
+of requests.
+
+Only such records wait. Any other record ends the wait of its broker's batches, because nothing says that more records
+will follow it. A slow broker is not waited for: the limit depends on how long the response at hand has taken.
+"""
+
+import asyncio
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from .produce_stream import ProduceStream
+from .producer_batch import ProducerBatch
+
+PATIENCE_FACTOR: Final = 4
+"""The other requests of a round may take this many times as long as the one that was answered."""
+ROUND_MS_MAX: Final = 250
+
+
+class Rounds:
+    """The rounds of one producer. All methods run on its event loop."""
+
+    def __init__(self, streams: Iterable[ProduceStream]) -> None:
+        """`streams` is a live view of the producer's streams."""
+        self._streams = streams
+        self._loop = asyncio.get_running_loop()
+        self._awaited: list[ProduceStream] = []  # those that were not much slower than the latest to respond
+        self._responses_to_handle = 0  # those whose tasks have not run yet
+        self._ends_at_ms = 0  # 0 unless the tasks that a response has woken are running
+
+    @contextmanager
+    def waking_tasks(self, took_ms: int) -> Iterator[None]:
+        """Surrounds the completion of a response's futures. The records that their tasks send next can then wait."""
+        patience_ms = min(PATIENCE_FACTOR * (took_ms + 1), ROUND_MS_MAX)  # the clock counts whole milliseconds
+        self._awaited = [stream for stream in self._streams if stream.last_response_took_ms <= patience_ms]
+        sent_at_ms = self._last_unanswered_ms()
+        # The loop runs callbacks in order, so nothing but the woken tasks runs between these two.
+        self._loop.call_soon(self._before_tasks, 0 if sent_at_ms is None else sent_at_ms + patience_ms)
+        self._responses_to_handle += 1
+        try:
+            yield
+        finally:
+            self._loop.call_soon(self._after_tasks)
+
+    def note_record(self, batch: ProducerBatch, *, is_first: bool) -> bool:
+        """Notes that a task has begun a run of records. Returns True if that has ended the wait of their batch."""
+        if is_first:
+            batch.round_ends_ms = self._ends_at_ms
+        elif batch.round_ends_ms and not self._ends_at_ms:
+            batch.round_ends_ms = 0
+            return True
+        return False
+
+    def wait_until_ms(self, batches: list[ProducerBatch]) -> int:
+        """Returns until when the next batches for one broker wait for the rest of their round; 0 if not at all."""
+        until_ms = min(batch.round_ends_ms for batch in batches)
+        if not until_ms or (not self._responses_to_handle and self._last_unanswered_ms() is None):
+            return 0
+        for batch in batches:
+            batch.owner = None  # so that a later record begins a run even if the same task sends it
+        return until_ms
+
+    def _last_unanswered_ms(self) -> int | None:
+        times_ms = (stream.unanswered_since_ms for stream in self._awaited)
+        return max((time_ms for time_ms in times_ms if time_ms is not None), default=None)
+
+    def _before_tasks(self, ends_at_ms: int) -> None:
+        self._ends_at_ms = ends_at_ms
+
+    def _after_tasks(self) -> None:
+        self._ends_at_ms = 0
+        self._responses_to_handle -= 1
