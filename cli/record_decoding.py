@@ -8,6 +8,7 @@ from typing import Final
 
 from ..client.structs import ConsumerRecord
 from ..operations.record_files import Meaning, decoded_json_line
+from ..operations.record_json import json_line
 from ..schemas.record_decoder import Content, decode_all
 from ..schemas.registry_client import RegistryClient
 from ..schemas.resolver import Resolver
@@ -50,7 +51,10 @@ class Decoding:
         for part in _PARTS:
             for place, content in self._reported(records, part).items():
                 meanings[place][part] = Meaning(content.schema_id, content.text, content.problem)
-        return [decoded_json_line(record, meanings.get(place, {})) for place, record in enumerate(records)]
+        return [
+            decoded_json_line(record, meanings[place]) if place in meanings else json_line(record)
+            for place, record in enumerate(records)
+        ]
 
     def _reported(self, records: Sequence[ConsumerRecord], part: Part) -> dict[int, Content]:
         contents = self.contents(records, part)

@@ -9,6 +9,7 @@ What bytes with a schema mean is beside them, in `key_decoded` and `value_decode
 import base64
 import json
 from collections.abc import Collection, Mapping
+from json.encoder import encode_basestring
 from typing import Any, Final, NamedTuple
 
 from ..base.exact_json import dump_json, parse_json
@@ -20,6 +21,7 @@ _FIELDS: Final = frozenset(
     | {"topic", "offset", "leader_epoch", "timestamp_type"}  # they describe the original, and are not copied
     | {f"{part}_{name}" for part in ("key", "value") for name in ("decoded", "schema_id", "error")}
 )
+_TIMESTAMP_TYPES: Final = {0: '"CreateTime"', 1: '"LogAppendTime"'}
 _EXAMPLE: Final = '{"key": "ann", "value": "paid"}'
 
 
@@ -47,21 +49,16 @@ class ParsedLine(NamedTuple):
 
 def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> bytes:
     """Returns a record as a line of JSON, with the end of the line. The values of `more` fields are JSON already."""
-    document: dict[str, Any] = {
-        "topic": record.topic,
-        "partition": record.partition,
-        "offset": record.offset,
-        "leader_epoch": record.leader_epoch,
-        "timestamp": record.timestamp,
-        "timestamp_type": {0: "CreateTime", 1: "LogAppendTime"}.get(record.timestamp_type),
-        "headers": [[name, _encoded(value)] for name, value in record.headers],
-    }
-    for name, content in (("key", _encoded(record.key)), ("value", _encoded(record.value))):
-        document |= {f"{name}_base64": content["base64"]} if isinstance(content, dict) else {name: content}
-    text = json.dumps(document, ensure_ascii=False)
-    if more:
-        text = text[:-1] + "".join(f', "{name}": {value}' for name, value in more.items()) + "}"
-    return text.encode(errors="backslashreplace") + b"\n"
+    # It is written by hand, because `json.dumps` of a dict takes five times as long.
+    leader_epoch = record.leader_epoch
+    headers = ", ".join(map(_header_json, record.headers)) if record.headers else ""
+    others = "".join(f', "{name}": {value}' for name, value in more.items()) if more else ""
+    return (
+        f'{{"topic": {encode_basestring(record.topic)}, "partition": {record.partition}, "offset": {record.offset}, '
+        f'"leader_epoch": {"null" if leader_epoch is None else leader_epoch}, "timestamp": {record.timestamp}, '
+        f'"timestamp_type": {_TIMESTAMP_TYPES.get(record.timestamp_type, "null")}, "headers": [{headers}], '
+        f'"key{_rest_of_field(record.key)}, "value{_rest_of_field(record.value)}{others}}}\n'
+    ).encode("utf-8", "backslashreplace")
 
 
 def parse_json_line(line: bytes, *, can_encode: bool = False, always: Collection[str] = ()) -> ParsedLine:
@@ -124,13 +121,23 @@ def parse_object(line: bytes, example: str, *, unique_names: bool = False) -> di
     return document
 
 
-def _encoded(content: bytes | None) -> str | dict[str, str] | None:
+def _rest_of_field(content: bytes | None) -> str:
+    """Returns what follows `"key` or `"value` in a line. The end of the name depends on the content."""
     if content is None:
-        return None
+        return '": null'
     try:
-        return content.decode()
+        return '": ' + encode_basestring(content.decode())
     except UnicodeDecodeError:
-        return {"base64": base64.b64encode(content).decode()}
+        return f'_base64": "{base64.b64encode(content).decode()}"'
+
+
+def _header_json(header: tuple[str, bytes | None]) -> str:
+    name, content = header
+    try:
+        value = "null" if content is None else encode_basestring(content.decode())
+    except UnicodeDecodeError as error:
+        value = f'{{"base64": "{base64.b64encode(error.object).decode()}"}}'
+    return f"[{encode_basestring(name)}, {value}]"
 
 
 def _field_to_encode(document: dict[str, Any], part: str, can_encode: bool, always: bool) -> str | None:

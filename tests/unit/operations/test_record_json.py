@@ -1,5 +1,7 @@
 """Records as lines of JSON."""
 
+import json
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -43,3 +45,21 @@ def test_a_line_loses_nothing(
 def test_a_bad_line_is_explained(line: bytes, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         parse_json_line(line)
+
+
+def test_a_line_is_what_the_json_module_writes() -> None:
+    headers = [('a"\n', "é\0".encode()), ("binary", b"\xff"), ("none", None)]
+    record = ConsumerRecord("t", 3, None, 9, 5, -1, b"\xfe", '\\"\t€'.encode(), headers, None, -1, -1, -1)
+    expected = {
+        "topic": "t",
+        "partition": 3,
+        "offset": 9,
+        "leader_epoch": None,
+        "timestamp": 5,
+        "timestamp_type": None,
+        "headers": [['a"\n', "é\0"], ["binary", {"base64": "/w=="}], ["none", None]],
+        "key_base64": "/g==",
+        "value": '\\"\t€',
+        "value_decoded": [1],
+    }
+    assert json_line(record, {"value_decoded": "[1]"}).decode() == json.dumps(expected, ensure_ascii=False) + "\n"
