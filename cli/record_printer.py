@@ -2,13 +2,12 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from itertools import islice
+from itertools import batched, islice
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 from ..client.reading import Offsets, polls_until, read_polls
 from ..client.structs import ConsumerRecord
 from ..operations.record_search import LatestRecords
-from ..proto.identifiers import TopicPartition
 from .open_transactions import TransactionWatch
 from .record_selection import Selection
 from .terminal.output import connected_admin
@@ -17,6 +16,9 @@ if TYPE_CHECKING:
     from ..client.consumer import Consumer
 
 _LATEST_AT_ONCE: Final = 5000
+
+type _Printed = dict[tuple[str, int], int]
+"""The offset after the last printed record. The keys equal `TopicPartition`s, and are much cheaper to make."""
 
 
 class Printer:
@@ -37,7 +39,7 @@ class Printer:
         """Prints the records that the consumer reads. A group commits only those that were printed."""
         is_member = consumer.group_metadata().group_id is not None
         transactions = TransactionWatch(consumer)
-        printed: Offsets = {}
+        printed: _Printed = {}
 
         def on_records(records: list[ConsumerRecord]) -> None:
             if is_member:
@@ -59,8 +61,9 @@ class Printer:
             )
         except KeyboardInterrupt:
             self._output.flush()
-            for partition in printed.keys() & consumer.assignment():
-                consumer.seek(partition, printed[partition])
+            for partition in consumer.assignment():
+                if partition in printed:
+                    consumer.seek(partition, printed[partition])
             raise
 
     def print_latest(self, consumer: Consumer, ends: Offsets, times: range | None, selection: Selection) -> None:
@@ -95,12 +98,13 @@ class Printer:
         self._output.flush()
         self.count += len(records)
 
-    def _print_one_by_one(self, records: list[ConsumerRecord], printed: Offsets) -> None:
+    def _print_one_by_one(self, records: list[ConsumerRecord], printed: _Printed) -> None:
         """Notes in `printed` how far it has come, so that a group does not print those records again after Ctrl-C."""
         pieces = self._render(records)
-        width = len(pieces) // max(1, len(records))
-        for place, record in enumerate(records):
-            self._output.write(b"".join(pieces[place * width : (place + 1) * width]))
-            printed[TopicPartition(record.topic, record.partition)] = record.offset + 1
+        width = len(pieces) // len(records) if pieces else 1
+        lines = map(b"".join, batched(pieces, width, strict=True))
+        for record, line in zip(records, lines, strict=False):  # an empty format has no pieces
+            self._output.write(line)
+            printed[record.topic, record.partition] = record.offset + 1
         self._output.flush()
         self.count += len(records)

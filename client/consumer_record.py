@@ -58,7 +58,8 @@ class ConsumerRecord(Generic[V_co, K_co]):
             -1 if that is unknown
         :param key: bytes or None, or the result of `key_type` or `key_deserializer`
         :param value: bytes or None, or the result of `value_type` or `value_deserializer`
-        :param headers: a list of (name, value) tuples. None becomes an empty list.
+        :param headers: a list of (name, value) tuples, in which a name can occur several times. None becomes an empty
+            list.
         :param checksum: always None
         :param serialized_key_size: the size of the key in bytes, or -1 if there is no key
         :param serialized_value_size: the size of the value in bytes, or -1 if there is no value
@@ -72,18 +73,11 @@ class ConsumerRecord(Generic[V_co, K_co]):
         self.timestamp_type: Final = timestamp_type
         self.key: Final = key
         self.value: Final = value
-        self._headers = headers
+        self.headers: Final = [] if headers is None else headers
         self.checksum: Final = checksum
         self.serialized_key_size: Final = serialized_key_size
         self.serialized_value_size: Final = serialized_value_size
         self.serialized_header_size: Final = serialized_header_size
-
-    @property
-    def headers(self) -> list[tuple[str, bytes | None]]:
-        """The names and values, in their order. A name can occur several times."""
-        if self._headers is None:  # most records have none, and nobody asks for them
-            self._headers = []
-        return self._headers
 
     def _values(self) -> tuple[Any, ...]:
         place = self.topic, self.partition, self.leader_epoch, self.offset, self.timestamp, self.timestamp_type
@@ -100,8 +94,12 @@ class ConsumerRecord(Generic[V_co, K_co]):
         """Returns a copy with another key and value. Deserializers use it because it is faster than `_replace`."""
         return ConsumerRecord(
             self.topic, self.partition, self.leader_epoch, self.offset, self.timestamp, self.timestamp_type, key, value,
-            self._headers, None, self.serialized_key_size, self.serialized_value_size, self.serialized_header_size,
+            self.headers, None, self.serialized_key_size, self.serialized_value_size, self.serialized_header_size,
         )  # fmt: skip
+
+    def _copy(self) -> ConsumerRecord:
+        """Returns a copy with its own list of headers."""
+        return self._replace(headers=self.headers.copy())
 
     def __iter__(self) -> Iterator[Any]:
         return iter(self._values())

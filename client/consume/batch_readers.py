@@ -1,6 +1,8 @@
 """Turns batches into `ConsumerRecord`s, with aiokafka's codec."""
 
-from typing import Any, Final
+from itertools import dropwhile, islice
+from operator import attrgetter
+from typing import Any, Final, override
 
 from ...proto.errors import KafkaError
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX
@@ -44,29 +46,57 @@ class CodecReader:
         topic, partition = batch.topic_partition
         leader_epoch = batch.leader_epoch
         timestamp_type = 1 if batch.header.attributes & LOG_APPEND_TIME_FLAG else 0
-        for record in batch.records:
-            offset = record.offset
-            if offset < first:
-                continue
-            key = record.key
-            value = record.value
-            headers = record.headers
-            consumer_record = ConsumerRecord(
-                topic,
-                partition,
-                leader_epoch,
-                offset,
-                record.timestamp,
-                timestamp_type,
-                key,
-                value,
-                headers,
-                None,
-                -1 if key is None else len(key),
-                -1 if value is None else len(value),
-                headers_size(headers) if headers else -1,
-            )
-            taken.append(consumer_record)
-            if len(taken) >= records_max:
-                return False
-        return True
+        records = batch.records
+        if batch.header.base_offset < first:
+            records = dropwhile(lambda decoded: decoded.offset < first, records)
+        for decoded in islice(records, records_max - len(taken)):
+            record: Any = CodecRecord()
+            record.topic = topic
+            record.partition = partition
+            record.leader_epoch = leader_epoch
+            record.timestamp_type = timestamp_type
+            record.offset = decoded.offset
+            record.key = decoded.key
+            record.value = decoded.value
+            record.headers = headers = decoded.headers
+            record._decoded = decoded
+            if headers:  # now, because the program may change the list
+                record.serialized_header_size = headers_size(headers)
+            taken.append(record)
+        return len(taken) < records_max
+
+
+class CodecRecord(ConsumerRecord):
+    """A record that leaves the fields which few programs read in the codec's object.
+
+    Its maker sets the other fields, because a call of `__init__` would cost as much as they do.
+    """
+
+    __init__ = object.__init__
+    _decoded: codec.DecodedRecord
+    checksum = None
+    serialized_header_size = -1
+    timestamp = property(attrgetter("_decoded.timestamp"))
+
+    @property
+    def serialized_key_size(self) -> int:
+        return -1 if (key := self._decoded.key) is None else len(key)
+
+    @property
+    def serialized_value_size(self) -> int:
+        return -1 if (value := self._decoded.value) is None else len(value)
+
+    @override
+    def _copy(self) -> ConsumerRecord:
+        copy: Any = CodecRecord()
+        copy.topic = self.topic
+        copy.partition = self.partition
+        copy.leader_epoch = self.leader_epoch
+        copy.timestamp_type = self.timestamp_type
+        copy.offset = self.offset
+        copy.key = self.key
+        copy.value = self.value
+        copy.headers = self.headers.copy()
+        copy._decoded = self._decoded
+        copy.serialized_header_size = self.serialized_header_size
+        return copy  # type: ignore[no-any-return]

@@ -33,7 +33,7 @@ class RecordLoop:
     """The place of one thread or task among the records that a partition holds."""
 
     def __init__(self, timer: PollTimer) -> None:
-        self._timer: Final = timer
+        self.timer: Final = timer
         self.position: PartitionPosition | None = None  # a poll chooses it
         self.in_progress: ConsumerRecord | None = None  # the last record, until the program asks for another one
         self.read_at_s = 0.0
@@ -43,7 +43,7 @@ class RecordLoop:
         self.in_progress = None
         self.read_at_s = time.monotonic()
         position = self.position
-        if position is None or self.read_at_s >= self._timer.due_s:
+        if position is None or self.read_at_s >= self.timer.due_s:
             return None
         held = position.held
         return held[-1] if held and not position.paused else None
@@ -89,12 +89,24 @@ class RecordIterator:
         return self
 
     def __next__(self) -> Any:
+        loop = self._loop
+        if self._deserialize is None:
+            # Nothing happens between `peek` and `advance` here, and the two calls would double the cost of a step.
+            loop.in_progress = None
+            loop.read_at_s = now_s = time.monotonic()
+            position = loop.position
+            if position is not None and now_s < loop.timer.due_s and (held := position.held) and not position.paused:
+                loop.in_progress = record = held[-1]
+                position.position = record.offset + 1
+                position.position_epoch = record.leader_epoch
+                del held[-1]
+                return record
         while True:
-            raw = self._loop.peek()
+            raw = loop.peek()
             if raw is None:
                 raw = self._poll()
             if raw is None:
                 raise StopIteration
             record = raw if self._deserialize is None else self._deserialize(raw)
-            if self._loop.advance(raw):
+            if loop.advance(raw):
                 return record

@@ -19,7 +19,7 @@ class RecordDeserializer(RecordConversion):
         """
         key = record.key
         value = record.value
-        headers = list(record._headers or ())  # a copy, so that a dead letter keeps all of them
+        headers = record.headers.copy()  # a copy, so that a dead letter keeps all of them
         part: Part = "key"
         try:
             if self._for_key is not None and key is not None:
@@ -36,7 +36,7 @@ class RecordDeserializer(RecordConversion):
         """Deserializes a record as `deserialize` does, on an event loop."""
         key = record.key
         value = record.value
-        headers = list(record._headers or ())
+        headers = record.headers.copy()
         part: Part = "key"
         try:
             if self._for_key is not None and key is not None:

@@ -30,7 +30,10 @@ _SLOW_CALLS_MAX: Final = 3
 
 
 class Attempts:
-    """The attempts of one service. All records that its methods take are raw."""
+    """The attempts of one service. All records that its methods take are raw.
+
+    A handler gets copies. It may change their headers, and neither the next attempt nor a dead letter may see that.
+    """
 
     def __init__(self, core: ConsumerCore, options: RunOptions) -> None:
         self.suspects = Suspects()
@@ -63,7 +66,7 @@ class Attempts:
             suspect.slow_reason = ""
             if suspect.final_error is not None:
                 return (yield from self._give_up(record, suspect))
-        readable = _copy(record)
+        readable = record._copy()
         if self._deserialize is not None:
             try:
                 readable = yield InUserCode(self._deserialize, (readable,))
@@ -90,7 +93,7 @@ class Attempts:
         unreadable = []
         for record in records:
             try:
-                copy = _copy(record)
+                copy = record._copy()
                 readable.append(copy if self._deserialize is None else (yield InUserCode(self._deserialize, (copy,))))
             except BadRecordError as error:
                 unreadable.append((record, self._note_unreadable(record, error)))
@@ -255,13 +258,6 @@ class Attempts:
             copy_missing="the record is too large" if suspect.is_too_large_to_copy else "",
         )
         return InUserCode(producer._send_bytes, (self._options.dead_letter_topic, record.value, record.key, headers))
-
-
-def _copy(record: ConsumerRecord) -> ConsumerRecord:
-    """The handler may change the list of headers, and neither the next attempt nor a dead letter may see that."""
-    copy = record._with(record.key, record.value)
-    copy._headers = list(record._headers or ())
-    return copy
 
 
 def _named_by(error: BaseException, records: Sequence[ConsumerRecord]) -> ConsumerRecord | None:
