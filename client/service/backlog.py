@@ -1,5 +1,6 @@
 """The records of one poll while a serial service works through them, and the offsets that it may commit."""
 
+from collections.abc import Sequence
 from itertools import chain
 from typing import Any
 
@@ -22,13 +23,18 @@ class Backlog:
     @property
     def has_next(self) -> bool:
         """True if a record is waiting, and may be handled."""
-        return bool(self.waiting) and self.is_active(self.waiting[0])
+        return bool(self.active(self.waiting[:1]))
 
-    def is_active(self, record: ConsumerRecord) -> bool:
-        """Returns False if the record's partition has been paused or given up since the poll."""
-        partition: Any = (record.topic, record.partition)  # equals a TopicPartition, and is much cheaper to make
-        position = self._assignment.positions.get(partition)
-        return position is not None and not position.paused
+    def active(self, records: Sequence[ConsumerRecord]) -> Sequence[ConsumerRecord]:
+        """Returns the records before the first whose partition has been paused or given up since the poll."""
+        count = 0
+        for record in records:
+            partition: Any = (record.topic, record.partition)  # equals a TopicPartition, and is much cheaper to make
+            position = self._assignment.positions.get(partition)
+            if position is None or position.paused:
+                return records[:count]
+            count += 1  # noqa: SIM113  # for a single record, `enumerate` costs as much as the check
+        return records
 
     def remove(self, count: int) -> None:
         """Notes that this many of the waiting records were committed."""

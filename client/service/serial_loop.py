@@ -11,7 +11,6 @@ rules in `loop.py`:
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from itertools import takewhile
 from typing import override
 
 from ...proto.errors import KafkaError, WakeupError
@@ -132,8 +131,7 @@ class SerialLoop(ServiceLoop):
         commit_at_ms = now_ms + COMMIT_INTERVAL_MS
         self._results.end_of_call()
         while self._handled_count < len(records) and now_ms < commit_at_ms and self._may_work:
-            offered = records[self._handled_count : self._handled_count + self._records_per_call]
-            called = list(takewhile(self._backlog.is_active, offered))
+            called = self._backlog.active(records[self._handled_count : self._handled_count + self._records_per_call])
             if not called:
                 break
             began_ms = now_ms
@@ -144,7 +142,8 @@ class SerialLoop(ServiceLoop):
                 return
             self._results.end_of_call()
             now_ms = self._show_life()
-            self._attempts.note_duration(called, now_ms - began_ms)
+            if now_ms > began_ms:
+                self._attempts.note_duration(called, now_ms - began_ms)
             self._handled_count += count
             if count < len(called):
                 break  # the service ends at the next record

@@ -96,10 +96,12 @@ class GroupMember:
     @property
     def needs_user(self) -> bool:
         """True if poll() has something to do for the group."""
-        machine = self._machine
-        if machine.state is MemberState.UNJOINED:
+        state = self._machine.state
+        if state is MemberState.STABLE:  # a service asks this before each record
+            return False
+        if state is MemberState.UNJOINED:
             return self.topics is not None
-        return machine.state in (MemberState.PREPARING, MemberState.COMPLETING, MemberState.FENCED)
+        return state in (MemberState.PREPARING, MemberState.COMPLETING, MemberState.FENCED)
 
     @property
     def topics(self) -> frozenset[str] | None:
