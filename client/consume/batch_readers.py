@@ -72,6 +72,17 @@ class CodecRecord(ConsumerRecord):
     Its maker sets the other fields, because a call of `__init__` would cost as much as they do.
     """
 
+    __slots__ = (
+        "_decoded",
+        "headers",
+        "key",
+        "leader_epoch",
+        "offset",
+        "partition",
+        "timestamp_type",
+        "topic",
+        "value",
+    )
     __init__ = object.__init__
     _decoded: codec.DecodedRecord
     checksum = None
@@ -98,5 +109,6 @@ class CodecRecord(ConsumerRecord):
         copy.value = self.value
         copy.headers = self.headers.copy()
         copy._decoded = self._decoded
-        copy.serialized_header_size = self.serialized_header_size
+        if self.headers:  # otherwise the copy needs no `__dict__`
+            copy.serialized_header_size = self.serialized_header_size
         return copy  # type: ignore[no-any-return]
