@@ -49,7 +49,7 @@ class ParsedLine(NamedTuple):
 
 def json_line(record: ConsumerRecord, more: Mapping[str, str] | None = None) -> bytes:
     """Returns a record as a line of JSON, with the end of the line. The values of `more` fields are JSON already."""
-    # It is written by hand, because `json.dumps` of a dict takes five times as long.
+    # It is written by hand, because a dict and `json.dumps` were most of the cost of `klamm consume --json`.
     leader_epoch = record.leader_epoch
     headers = ", ".join(map(_header_json, record.headers)) if record.headers else ""
     others = "".join(f', "{name}": {value}' for name, value in more.items()) if more else ""

@@ -69,7 +69,7 @@ class CodecReader:
 class CodecRecord(ConsumerRecord):
     """A record that leaves the fields which few programs read in the codec's object.
 
-    Its maker sets the other fields, because a call of `__init__` would cost as much as they do.
+    Its maker sets the other fields, which saves a call of `__init__` for each record.
     """
 
     __slots__ = (

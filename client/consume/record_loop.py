@@ -91,7 +91,7 @@ class RecordIterator:
     def __next__(self) -> Any:
         loop = self._loop
         if self._deserialize is None:
-            # Nothing happens between `peek` and `advance` here, and the two calls would double the cost of a step.
+            # Nothing happens between `peek` and `advance` here, so this does both without the two calls.
             loop.in_progress = None
             loop.read_at_s = now_s = time.monotonic()
             position = loop.position

@@ -33,7 +33,7 @@ class Backlog:
             position = self._assignment.positions.get(partition)
             if position is None or position.paused:
                 return records[:count]
-            count += 1  # noqa: SIM113  # for a single record, `enumerate` costs as much as the check
+            count += 1  # noqa: SIM113  # usually there is one record, which is not worth an `enumerate`
         return records
 
     def remove(self, count: int) -> None:
