@@ -10,7 +10,7 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from ...base.suggested_command import klamm_command
 from ...proto import records_pb2
@@ -45,10 +45,8 @@ type Timed = Callable[[], AbstractContextManager[None]]
 """Counts a request for the metrics, with its time."""
 
 
-class _Place(NamedTuple):
-    topic: str
-    partition: int
-    offset: int
+type _Place = tuple[str, int, int]
+"""The topic, partition and offset of a record."""
 
 
 @dataclass(slots=True)
@@ -101,21 +99,26 @@ class HeldJobs:
         self._spawn = lambda work: work.close()
         self._source_of = lambda _topic, _partition: None
 
-    def add(self, job: Job) -> None:
-        """Gives the job its id, unless it has one from an earlier stream."""
-        record = _record_of(job)
+    def add(self, *jobs: Job) -> None:
+        """Gives each job its id, unless it has one from an earlier stream."""
         now_s = self._now_s()
-        # The lock of a job from an earlier stream may be about to end.
-        renew_at_s = now_s if job.id else now_s + job.lock_duration_ms / 1000 / _RENEWALS_PER_LOCK
-        if (earlier_id := self._ids.get(record)) is not None:
-            self._lose(earlier_id, self._held[earlier_id])
-            self._forget(earlier_id)
-        self._forget(job.id)
-        if len(self._held) >= HELD_MAX:
-            self._forget(next(iter(self._held)))
-        job.id = self._ids[record] = job.id or self._last_id + 1
-        self._last_id = max(self._last_id, job.id)
-        self._held[job.id] = _Held(record, job.claim[:CLAIM_BYTES], now_s, renew_at_s)
+        for job in jobs:
+            record = job.record
+            place = record.topic, record.partition, record.offset
+            if (earlier_id := self._ids.get(place)) is not None:
+                self._lose(earlier_id, self._held[earlier_id])
+                self._forget(earlier_id)
+            if job_id := job.id:
+                self._forget(job_id)
+                self._last_id = max(self._last_id, job_id)
+                renew_at_s = now_s  # its lock may be about to end
+            else:
+                job.id = job_id = self._last_id = self._last_id + 1
+                renew_at_s = now_s + job.lock_duration_ms / 1000 / _RENEWALS_PER_LOCK
+            if len(self._held) >= HELD_MAX:
+                self._forget(next(iter(self._held)))
+            self._ids[place] = job_id
+            self._held[job_id] = _Held(place, job.claim[:CLAIM_BYTES], now_s, renew_at_s)
 
     def refuse(self, job: Job) -> None:
         """Reports a job from an earlier stream as lost. Its id is not reused, because the client may acknowledge it."""
@@ -124,14 +127,17 @@ class HeldJobs:
 
     def led_by(self, source: JobSource) -> list[ForwardedAcknowledgement]:
         """Returns the jobs in the partitions of one leader, with their claims."""
-        return [
-            ForwardedAcknowledgement(**held.record._asdict(), claim=held.claim if held.may_claim else b"")
-            for held in self._held.values()
-            if self._source_for(held) is source
-        ]
+        jobs = []
+        for held in self._held.values():
+            topic, partition, offset = held.record
+            if self._source_of(topic, partition) is source:
+                claim = held.claim if held.may_claim else b""
+                jobs.append(ForwardedAcknowledgement(topic=topic, partition=partition, offset=offset, claim=claim))
+        return jobs
 
     def _source_for(self, held: _Held) -> JobSource | None:
-        return self._source_of(held.record.topic, held.record.partition)
+        topic, partition, _ = held.record
+        return self._source_of(topic, partition)
 
     def _forget(self, job_id: int) -> None:
         if (held := self._held.pop(job_id, None)) is not None:
@@ -203,18 +209,20 @@ class HeldJobs:
     def _still_held(self, entries: Iterable[_Entry]) -> list[_Entry]:
         """Refuses the acknowledgements of forgotten jobs, which could end a later delivery, and returns the others."""
         current = []
-        for acknowledgement, held in entries:
-            if acknowledgement.job_id in self._held:
-                current.append((acknowledgement, held))
+        for entry in entries:
+            if entry[0].job_id in self._held:
+                current.append(entry)
             else:
-                self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
+                self._report(entry[0], ErrorCode.INVALID_RECORD_STATE, _NOT_HELD)
         return current
 
     def _finish(self, acknowledgement: Acknowledgement, held: _Held, error: ErrorCode) -> None:
         if acknowledgement.outcome != records_pb2.RENEW or error in _LOCKS_ARE_GONE:
             self._forget(acknowledgement.job_id)  # not earlier, because a new session must keep its lock
-        topic = held.record.topic
-        if error in _LOCKS_ARE_GONE:
+        topic = held.record[0]
+        if not error:
+            self._report(acknowledgement, error, "")
+        elif error in _LOCKS_ARE_GONE:
             self._report(acknowledgement, ErrorCode.INVALID_RECORD_STATE, "the job's lock has ended with its leader")
         elif error is ErrorCode.INVALID_TOPIC_EXCEPTION:
             command = klamm_command("queues setup", "QUEUE", options=["--topic", topic])
@@ -224,9 +232,11 @@ class HeldJobs:
             self._report(acknowledgement, error, _message_of(error, topic))
 
     def _report(self, asked: Acknowledgement, error: ErrorCode, message: str) -> None:
-        self._outbox.add_result(
-            AcknowledgementResult(job_id=asked.job_id, outcome=asked.outcome, error_code=error, error_message=message)
-        )
+        result = AcknowledgementResult(job_id=asked.job_id, outcome=asked.outcome)
+        if error:
+            result.error_code = error
+            result.error_message = message
+        self._outbox.add_result(result)
 
     # --- renewals --------------------------------------------------------------------------------------------
 
@@ -291,19 +301,19 @@ async def _ask(source: JobSource | None, entries: Sequence[_Entry], timeout_ms: 
     if source is None:
         return [ErrorCode.NOT_LEADER_OR_FOLLOWER] * len(entries)
     request = ForwardedRequest()
+    add = request.acknowledge.acknowledgements.add
     for acknowledgement, held in entries:
-        topic, partition, offset = held.record
-        request.acknowledge.acknowledgements.add(
-            topic=topic,
-            partition=partition,
-            offset=offset,
-            outcome=acknowledgement.outcome,
-            reason=dead_letter_reason(acknowledgement.reason),
-            delay_ms=acknowledgement.delay_ms,
-            claim=held.claim,
-        )
+        forwarded = add()
+        forwarded.topic, forwarded.partition, forwarded.offset = held.record
+        forwarded.claim = held.claim
+        forwarded.outcome = acknowledgement.outcome
+        if reason := acknowledgement.reason:
+            forwarded.reason = dead_letter_reason(reason)
+        if delay_ms := acknowledgement.delay_ms:
+            forwarded.delay_ms = delay_ms
     try:
-        return [ErrorCode.of(code) for code in await source.acknowledge(request, timeout_ms)]
+        codes = await source.acknowledge(request, timeout_ms)
+        return [ErrorCode.of(code) for code in codes]
     except KafkaError as failure:
         return [failure.error_code] * len(entries)
 
@@ -317,8 +327,3 @@ def _message_of(error: ErrorCode, topic: str) -> str:
             "Raise the brokers' delay.max.waiting.bytes or the topic's retention.bytes"
         )
     return error.message
-
-
-def _record_of(job: Job) -> _Place:
-    record = job.record
-    return _Place(record.topic, record.partition, record.offset)

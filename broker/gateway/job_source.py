@@ -246,7 +246,7 @@ class JobSource:
         self._large_bytes = response.too_large_bytes
         self._has_backlog = len(response.jobs) >= count
         self._report(response)
-        return response.jobs
+        return list(response.jobs)  # each pass over the message would make new objects
 
     def _report(self, response: ForwardedResponse) -> None:
         for warning in response.warnings:

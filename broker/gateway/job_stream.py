@@ -274,17 +274,16 @@ class JobStream:
         except KafkaError, LoginError:
             source.give_back(jobs)
             raise
-        if any(self._source_of(job.record.topic, job.record.partition) is not source for job in jobs):
+        partitions = {(record.topic, record.partition) for record in (job.record for job in jobs)}
+        if any(self._source_of(topic, partition) is not source for topic, partition in partitions):
             source.give_back(jobs)  # the new leader has got this stream's claims already, and would deliver them again
             return
         count = 0 if self.caller.memory.is_full else min(len(jobs), self.outbox.credit)
         if count and not self.caller.may_be_sent(lambda: sum(job.ByteSize() for job in jobs[:count])):
             count = 0
-        size_bytes = 0
-        for job in jobs[:count]:
-            self._held.add(job)
-            size_bytes += self.outbox.add_job(job)
         if count:
+            self._held.add(*jobs[:count])
+            size_bytes = self.outbox.add_jobs(jobs[:count])
             self._unwritten.append(_Unwritten(jobs[count - 1].id, size_bytes, self.caller.memory.hold(size_bytes)))
         if count < len(jobs):
             source.give_back(jobs[count:])

@@ -12,12 +12,14 @@ from ...proto.errors import ErrorCode, InvalidRecordError, ShareSessionNotFoundE
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId, TopicIdPartition, topic_id_of
 from ...proto.records.batch import batches
+from ...proto.records_pb2 import Job, Record
 from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
 from ..peers.leader import RECORD_OVERHEAD_BYTES, requester_of
 from ..peers.service import Held
 from ..shares.delivery import Acknowledgement, AcknowledgeType, AcquiredRange, Acquisition, Claim, FetchLimits
 from .job_claim import CLAIM_BYTES, decode_claim, encode_claim
+from .job_runs import JobRun, runs_of
 
 if TYPE_CHECKING:
     from ...cluster.group_settings import GroupSettings
@@ -229,52 +231,68 @@ class _Lease:
     async def acknowledge(self, asked: Sequence[ForwardedAcknowledgement]) -> list[ErrorCode]:
         """Acknowledges jobs, and returns an error code for each.
 
-        A job whose lock has ended does not fail the others.
+        Neighboring jobs are acknowledged together. A job whose lock has ended does not fail the others.
         """
-        targets = [self._partition_for(record) for record in asked]
-        names = [None if isinstance(target, ErrorCode) else target for target in targets]
-        singles = [
-            Acknowledgement(
-                record.offset, record.offset, AcknowledgeType(record.outcome), record.reason, record.delay_ms
-            )
-            for record in asked
-        ]
-        grouped = defaultdict(list)
-        for name, acknowledgement in zip(names, singles, strict=True):
-            if name is not None and not acknowledgement.delay_ms:  # a delay may fail alone, so it is sent alone
-                grouped[name].append(acknowledgement)
-        partition_errors = await self.member.acknowledge(grouped)
-        errors = [
-            target if isinstance(target, ErrorCode) else partition_errors.get(target, ErrorCode.NONE)
-            for target in targets
-        ]
-        again = {
-            place: self.member.acknowledge({name: [singles[place]]})
-            for place, name in enumerate(names)
-            if name and (singles[place].delay_ms or (len(grouped[name]) > 1 and errors[place] in _REFUSALS))
-        }
-        for place, outcome in zip(again, await asyncio.gather(*again.values()) if again else (), strict=True):
-            (errors[place],) = outcome.values()
-        for place, name in enumerate(names):
-            if name and errors[place] is ErrorCode.INVALID_RECORD_STATE and self.member.may_have_moved(name):
-                errors[place] = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        errors = [ErrorCode.NONE] * len(asked)
+        checked = self._checked(runs_of(asked), errors)
+        together = defaultdict(list)
+        for name, run in checked:
+            if not run.acknowledgement.delay_ms:  # a delay may fail alone, so it is sent alone
+                together[name].append(run.acknowledgement)
+        partition_errors = await self.member.acknowledge(together)
+
+        alone = []
+        for name, run in checked:
+            is_one_of_several = len(run.places) > 1 or len(together[name]) > 1
+            if run.acknowledgement.delay_ms or (is_one_of_several and partition_errors[name] in _REFUSALS):
+                alone += [(name, single) for single in run.singles()]
+            elif error := partition_errors[name]:
+                self._note_error(name, run, error, errors)
+        if alone:
+            attempts = [self.member.acknowledge({name: [run.acknowledgement]}) for name, run in alone]
+            for (name, run), outcome in zip(alone, await asyncio.gather(*attempts), strict=True):
+                self._note_error(name, run, outcome[name], errors)
         return errors
 
-    def _partition_for(self, record: ForwardedAcknowledgement) -> TopicIdPartition | ErrorCode:
-        """Returns the partition of an acknowledgement. After NOT_LEADER_OR_FOLLOWER, the gateway sends it again."""
-        name = self._partitions.get((record.topic, record.partition))
-        if name is None or self.member.is_claiming(name, record.offset):
+    def _checked(self, runs: Sequence[JobRun], errors: list[ErrorCode]) -> list[tuple[TopicIdPartition, JobRun]]:
+        """Returns the runs that may be applied, with their partitions. The other jobs get their entries in `errors`."""
+        checked = []
+        for run in runs:
+            target = self._partition_for(run)
+            if not isinstance(target, ErrorCode):
+                checked.append((target, run))
+            elif len(run.places) > 1:
+                checked += self._checked(run.singles(), errors)
+            else:
+                errors[run.places[0]] = target
+        return checked
+
+    def _note_error(self, name: TopicIdPartition, run: JobRun, error: ErrorCode, errors: list[ErrorCode]) -> None:
+        if error is ErrorCode.INVALID_RECORD_STATE and self.member.may_have_moved(name):
+            error = ErrorCode.NOT_LEADER_OR_FOLLOWER
+        for place in run.places:
+            errors[place] = error
+
+    def _partition_for(self, run: JobRun) -> TopicIdPartition | ErrorCode:
+        """Returns the partition of a run, or an error if any of its jobs must be refused.
+
+        After NOT_LEADER_OR_FOLLOWER, the gateway sends the acknowledgement again.
+        """
+        name = self._partitions.get((run.topic, run.partition))
+        first_offset, last_offset = run.acknowledgement[:2]
+        if name is None or self.member.is_claiming(name, first_offset, last_offset):
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        if self.member.has_passed(name, record.offset) or self._is_stale(name, record):
+        if self.member.has_passed(name, first_offset) or self._is_stale(name, run):
             return ErrorCode.INVALID_RECORD_STATE
         return name
 
-    def _is_stale(self, name: TopicIdPartition, record: ForwardedAcknowledgement) -> bool:
-        """Returns True if the acknowledgement is for an earlier delivery. The next may be on its way to the gateway."""
-        if not record.claim:  # a client may resume a job without its claim
+    def _is_stale(self, name: TopicIdPartition, run: JobRun) -> bool:
+        """Returns True if an acknowledgement is for an earlier delivery. The next may be on its way to the gateway."""
+        if not run.claim:  # a client may resume a job without its claim
             return False
-        claim = decode_claim(record.claim, name.topic_id.bytes, record.offset)
-        return claim is None or self.member.is_stale(name, claim)
+        first_offset, last_offset = run.acknowledgement[:2]
+        claim = decode_claim(run.claim, name.topic_id.bytes, first_offset)
+        return claim is None or self.member.is_stale(name, claim, last_offset)
 
 
 def _name_of(partition: ForwardedPartition) -> TopicIdPartition:
@@ -307,11 +325,12 @@ class _Jobs:
         self._topic = ""
         self.partition = 0
         self.response: Final = ForwardedResponse()
+        self._jobs = self.response.jobs
         self.unsent: list[Acknowledgement] = []
 
     @property
     def is_full(self) -> bool:
-        return bool(self.response.too_large_bytes or (self._bytes_left <= 0 and self.response.jobs))
+        return bool(self.response.too_large_bytes or (self._bytes_left <= 0 and self._jobs))
 
     def begin(self, topic: str, partition: int) -> None:
         self._topic = topic
@@ -323,9 +342,12 @@ class _Jobs:
         if batch.problem:
             self._undecodable(next_offset, last_offset, batch.problem)
             return
+        template = self._template(delivery_count, claim)
+        overhead_bytes = len(self._topic) + RECORD_OVERHEAD_BYTES + CLAIM_BYTES
         for place in batch.places(next_offset, last_offset):
-            if not self.is_full and 0 < self._record_bytes_max < batch.size_at(place):
-                self.response.too_large_bytes = batch.size_at(place)
+            size_bytes = batch.size_at(place)
+            if 0 < self._record_bytes_max < size_bytes and not self.is_full:
+                self.response.too_large_bytes = size_bytes
             if self.is_full:
                 self.unsent.append(Acknowledgement(next_offset, last_offset, AcknowledgeType.RETURN))
                 return
@@ -333,22 +355,31 @@ class _Jobs:
             if next_offset < offset:
                 self.unsent.append(Acknowledgement(next_offset, offset - 1, AcknowledgeType.GAP))
             next_offset = offset + 1
-            self._add_one(batch, place, delivery_count, claim)
-            await self._time_slice.pause()
+            self._bytes_left -= size_bytes + overhead_bytes
+            self._add_one(batch, place, template)
+            if self._time_slice.is_over():
+                await self._time_slice.end()
         if next_offset <= last_offset:
             self.unsent.append(Acknowledgement(next_offset, last_offset, AcknowledgeType.GAP))
 
-    def _add_one(self, batch: IndexedBatch, place: int, delivery_count: int, claim: bytes) -> None:
-        job = self.response.jobs.add(delivery_count=delivery_count, lock_duration_ms=self._lock_duration_ms)
-        job.claim = claim
-        job.is_last_attempt = delivery_count >= self._count_limit
-        job.record.topic = self._topic
-        job.record.partition = self.partition
-        self._bytes_left -= batch.size_at(place) + len(self._topic) + RECORD_OVERHEAD_BYTES + CLAIM_BYTES
+    def _template(self, delivery_count: int, claim: bytes) -> bytes:
+        """Returns the fields that the jobs of a run share. Parsing them is quicker than setting each one."""
+        job = Job(
+            record=Record(topic=self._topic, partition=self.partition),
+            delivery_count=delivery_count,
+            lock_duration_ms=self._lock_duration_ms,
+            is_last_attempt=delivery_count >= self._count_limit,
+            claim=claim,
+        )
+        return job.SerializeToString()
+
+    def _add_one(self, batch: IndexedBatch, place: int, template: bytes) -> None:
+        job = self._jobs.add()
+        job.MergeFromString(template)
         try:
             batch.decode(place, job.record)
         except InvalidRecordError as error:
-            del self.response.jobs[-1]
+            del self._jobs[-1]
             self._undecodable(batch.offset_at(place), batch.offset_at(place), str(error))
 
     def _undecodable(self, first_offset: int, last_offset: int, problem: str) -> None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Sequence
 from typing import Final
 
 from ...proto.records_pb2 import AcknowledgementResult, Job, TakeJobsResponse
@@ -49,12 +50,13 @@ class Outbox:
     async def until_requests_are_taken(self) -> None:
         await self._takes_requests.wait()
 
-    def add_job(self, job: Job) -> int:
-        """Uses up one credit. Returns the job's size in bytes."""
-        size_bytes = job.ByteSize()
-        self._jobs.append((job, size_bytes))
+    def add_jobs(self, jobs: Sequence[Job]) -> int:
+        """Uses up one credit for each job. Returns their size in bytes."""
+        sizes_bytes = [job.ByteSize() for job in jobs]
+        size_bytes = sum(sizes_bytes)
+        self._jobs.extend(zip(jobs, sizes_bytes, strict=True))
         self._job_bytes += size_bytes
-        self.credit -= 1
+        self.credit -= len(jobs)
         self._is_due.set()
         self._update()
         return size_bytes
@@ -90,14 +92,16 @@ class Outbox:
             await self._is_due.wait()
         response = TakeJobsResponse(warnings=self._warnings)
         self._warnings.clear()
-        for _ in range(min(len(self._results), _RESULTS_PER_RESPONSE)):
-            response.results.append(self._results.popleft())
-        self._owed_results -= len(response.results)
+        result_count = min(len(self._results), _RESULTS_PER_RESPONSE)
+        response.results.extend([self._results.popleft() for _ in range(result_count)])
+        self._owed_results -= result_count
+        jobs = []
         sent_bytes = 0
         while self._jobs and (not sent_bytes or sent_bytes + self._jobs[0][1] <= RESPONSE_BYTES):
             job, size_bytes = self._jobs.popleft()
-            response.jobs.append(job)
+            jobs.append(job)
             sent_bytes += size_bytes
+        response.jobs.extend(jobs)
         self._job_bytes -= sent_bytes
         if self._owes_stopped and not self._jobs:
             response.stopped = True

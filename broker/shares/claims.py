@@ -57,8 +57,10 @@ class Claims:
     def forget(self, member: Claimant) -> None:
         self._undecided.pop(member, None)
 
-    def is_undecided(self, member: Claimant, offset: int) -> bool:
-        return offset in self._undecided.get(member, ())
+    def is_undecided(self, member: Claimant, first_offset: int, last_offset: int) -> bool:
+        """Returns True if the member has an undecided claim for any of these offsets."""
+        claims = self._undecided.get(member)
+        return claims is not None and not claims.keys().isdisjoint(range(first_offset, last_offset + 1))
 
     def decide(self, core: SharePartition, now_ms: int) -> bool:
         """Grants or refuses the claims, except those whose records cannot be read yet.
@@ -90,10 +92,13 @@ class Claims:
             return True
         return not unread_offsets or not self._read_on(core, max(unread_offsets) + 1)
 
-    def is_for_lost_record(self, claim: Claim) -> bool:
-        """Returns True if the log has a different record at the claim's offset. Returns False if it was deleted."""
-        epoch = self._partition.log.epoch_for_offset(claim.offset)
-        return epoch is not None and epoch != claim.batch_epoch
+    def is_for_lost_record(self, claim: Claim, last_offset: int) -> bool:
+        """Returns True if the log has a different record at any offset from the claim's to `last_offset`.
+
+        A record that was deleted does not count.
+        """
+        entries = self._partition.log.epoch_cache.between(claim.offset, last_offset + 1)
+        return any(entry.epoch != claim.batch_epoch for entry in entries)
 
     def _is_in_log(self, claim: Claim) -> bool:
         """Returns True if the log has the claimed record, and no unclean election has replaced it with another one."""

@@ -115,12 +115,15 @@ class ShareMember:
         led = self._attached.get(name)
         return led is not None and led.state.core is not None and offset < led.state.core.start_offset
 
-    def is_stale(self, name: TopicIdPartition, claim: Claim) -> bool:
-        """Returns True if the claimed attempt is known to be over, or the log has a different record at its offset."""
+    def is_stale(self, name: TopicIdPartition, claim: Claim, last_offset: int) -> bool:
+        """Returns True if the claimed attempt is known to be over, or the log has a different record at its offset.
+
+        The claim is checked for every offset from its own to `last_offset`.
+        """
         led = self._attached.get(name)
         if led is None or led.state.core is None:
             return False
-        return not led.state.core.is_running(claim) or led.claims.is_for_lost_record(claim)
+        return not led.state.core.is_running(claim, last_offset) or led.claims.is_for_lost_record(claim, last_offset)
 
     def may_have_moved(self, name: TopicIdPartition) -> bool:
         """Returns True if the partition's state was dropped, possibly because the partition has a new leader.
@@ -182,10 +185,10 @@ class ShareMember:
         led.claims.set(self, (claim for claim in claims if claim.offset not in held_offsets))
         led.changed()
 
-    def is_claiming(self, name: TopicIdPartition, offset: int) -> bool:
-        """Returns True if an acknowledgement of this record must wait, because its claim is not decided yet."""
+    def is_claiming(self, name: TopicIdPartition, first_offset: int, last_offset: int) -> bool:
+        """Returns True if an acknowledgement of these records must wait, because a claim is not decided yet."""
         led = self._attached.get(name)
-        if led is not None and led.claims.is_undecided(self, offset):
+        if led is not None and led.claims.is_undecided(self, first_offset, last_offset):
             led.changed()  # its record may have become readable
             return True
         return name in self._early_claims

@@ -219,12 +219,12 @@ class SharePartition:
         """The lowest offset that a member holds, or 0 if there is none."""
         return min((run.first_offset for run in self._records.where(_ACQUIRED)), default=0)
 
-    def is_running(self, claim: Claim) -> bool:
-        """Returns True if the record is locked for the attempt that the claim names."""
-        if not self.start_offset <= claim.offset < self.end_offset:
+    def is_running(self, claim: Claim, last_offset: int) -> bool:
+        """Returns True if all records from the claim's to `last_offset` are locked for the attempt that it names."""
+        if not self.start_offset <= claim.offset <= last_offset < self.end_offset:
             return False
-        status = self._records.between(claim.offset, claim.offset)[0].status
-        return status.state is _ACQUIRED and status.delivery_count == claim.delivery_count
+        runs = self._records.between(claim.offset, last_offset)
+        return all(status.state is _ACQUIRED and status.delivery_count == claim.delivery_count for _, _, status in runs)
 
     def _room(self) -> int:
         counts = self._records.counts

@@ -16,6 +16,7 @@ from klamm.broker.gateway.leases import Leases
 from klamm.broker.peers.service import Held
 from klamm.proto.errors import ErrorCode, NetworkError
 from klamm.proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse
+from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records_pb2 import ACCEPT, RELEASE, RENEW, Acknowledgement, Job, Outcome, Record, Subscription
 
 GONE = ErrorCode.INVALID_RECORD_STATE
@@ -142,9 +143,14 @@ class Session:
         return (await self._leases.take(taking, self._held)).jobs
 
     async def acknowledge(self, outcome: Outcome.ValueType, claim: bytes) -> ErrorCode:
+        (error,) = await self.acknowledge_all(outcome, claim, [0])
+        return error
+
+    async def acknowledge_all(self, outcome: Outcome.ValueType, claim: bytes, offsets: list[int]) -> list[ErrorCode]:
         request = ForwardedRequest()
-        request.acknowledge.acknowledgements.add(topic="t", outcome=outcome, claim=claim)
-        return ErrorCode.of((await self._leases.acknowledge(request, self._held)).error_codes[0])
+        for offset in offsets:
+            request.acknowledge.acknowledgements.add(topic="t", offset=offset, outcome=outcome, claim=claim)
+        return [ErrorCode.of(code) for code in (await self._leases.acknowledge(request, self._held)).error_codes]
 
 
 @pytest.mark.rules("S10")
@@ -161,6 +167,40 @@ async def test_a_leader_refuses_the_outcome_of_another_attempt_or_record(it: Sha
     assert await session.acknowledge(ACCEPT, encode_claim(bytes(16), 0, 2)) is GONE
     assert await session.acknowledge(RENEW, b"") is ErrorCode.NONE  # a job may be resumed without its claim
     assert await session.acknowledge(ACCEPT, second.claim) is ErrorCode.NONE
+
+
+@pytest.mark.rules("S10")
+@with_share_leader()
+async def test_an_earlier_attempt_inside_a_run_is_refused_alone(it: ShareLeader) -> None:
+    session = Session(it)
+    await it.fill(3)
+    claim = (await session.take())[0].claim
+    assert await session.acknowledge_all(RELEASE, claim, [1]) == [ErrorCode.NONE]
+    (again,) = await session.take()
+
+    assert await session.acknowledge_all(ACCEPT, claim, [1, 2, 0]) == [GONE, ErrorCode.NONE, ErrorCode.NONE]
+    assert await session.acknowledge_all(ACCEPT, again.claim, [1]) == [ErrorCode.NONE]
+
+
+@pytest.mark.rules("S10")
+@with_share_leader()
+async def test_a_record_of_another_epoch_inside_a_run_is_refused_alone(it: ShareLeader) -> None:
+    session = Session(it)
+    await it.fill(3)
+    claim = (await session.take())[0].claim
+    partition = it.broker.replica_manager.partitions.get("t", 0)
+    assert partition is not None
+    partition.log.assign_epoch(LeaderEpoch(1), Offset(2))
+    assert await session.acknowledge_all(ACCEPT, claim, [0, 1, 2]) == [ErrorCode.NONE, ErrorCode.NONE, GONE]
+
+
+@with_share_leader()
+async def test_a_finished_job_at_the_start_of_a_run_is_refused_alone(it: ShareLeader) -> None:
+    session = Session(it)
+    await it.fill(2)
+    await session.take()
+    assert await session.acknowledge(ACCEPT, b"") is ErrorCode.NONE
+    assert await session.acknowledge_all(ACCEPT, b"", [0, 1]) == [GONE, ErrorCode.NONE]
 
 
 @with_share_leader()

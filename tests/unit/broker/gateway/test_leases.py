@@ -35,7 +35,7 @@ class FakeMember:
     def stop_fetching(self, partitions: object) -> None:
         pass
 
-    def is_claiming(self, name: object, offset: int) -> bool:
+    def is_claiming(self, name: object, first_offset: int, last_offset: int) -> bool:
         return False
 
     def may_have_moved(self, name: object) -> bool:
@@ -48,7 +48,7 @@ class FakeMember:
         return [Acquisition(PARTITION, ErrorCode.NONE, self._data, (AcquiredRange(0, 5, 1),))]
 
     async def acknowledge(self, asked: Mapping[TopicIdPartition, Sequence[Acknowledgement]]) -> dict[Any, ErrorCode]:
-        if any(each.first_offset == EXPIRED for each in asked[PARTITION]):
+        if any(first <= EXPIRED <= last for first, last, *_ in asked[PARTITION]):
             return {PARTITION: ErrorCode.INVALID_RECORD_STATE}
         self.applied += [each[:3] for each in asked[PARTITION]]
         return {PARTITION: ErrorCode.NONE}
@@ -91,4 +91,11 @@ def test_an_expired_lock_does_not_fail_the_other_acknowledgements() -> None:
     asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (8, EXPIRED, 6, FINISHED)]
     errors = member.serve("acknowledge", acknowledgements=asked).error_codes
     assert errors == [ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE] * 2
-    assert member.applied == [(8, 8, AcknowledgeType.ACCEPT), (6, 6, AcknowledgeType.ACCEPT)]
+    assert member.applied == [(6, 6, AcknowledgeType.ACCEPT), (8, 8, AcknowledgeType.ACCEPT)]
+
+
+def test_neighboring_accepts_are_applied_as_one_range() -> None:
+    member = FakeMember()
+    asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (11, 10, 14, 12)]
+    assert member.serve("acknowledge", acknowledgements=asked).error_codes == [ErrorCode.NONE] * 4
+    assert member.applied == [(10, 12, AcknowledgeType.ACCEPT), (14, 14, AcknowledgeType.ACCEPT)]

@@ -24,7 +24,7 @@ def test_no_jobs_are_wanted_without_credit_or_while_the_client_does_not_read() -
         outbox.add_credit(10)
         for _ in range(3):
             assert not await waits(outbox.until_jobs_are_wanted())
-            outbox.add_job(Job(record=Record(value=bytes(RESPONSE_BYTES * 2 // 5))))
+            outbox.add_jobs([Job(record=Record(value=bytes(RESPONSE_BYTES * 2 // 5)))])
         assert await waits(outbox.until_jobs_are_wanted())
         response = await outbox.next_response()
         assert response is not None and len(response.jobs) == 2
@@ -37,7 +37,7 @@ def test_results_that_are_owed_hold_back_requests_and_the_end() -> None:
     async def check(_: object) -> None:
         outbox = Outbox()
         outbox.add_credit(1)
-        outbox.add_job(Job(id=1))
+        outbox.add_jobs([Job(id=1)])
         outbox.expect_results(RESULTS_MAX)
         assert await waits(outbox.until_requests_are_taken())
         assert outbox.close() == [Job(id=1)]

@@ -94,7 +94,9 @@ async def test_claims_are_decided_before_a_member_that_came_earlier_is_served(it
     await asyncio.sleep(0)
     of_another_log, beyond_the_log = Claim(2, 7, 1), Claim(4, 0, 1)
     worker.claim(it.partition(), 0, [Claim(1, 0, 1), of_another_log, Claim(3, 0, 1), beyond_the_log])
-    assert worker.is_claiming(it.partition(), 1)
+    assert worker.is_claiming(it.partition(), 1, 1)
+    assert worker.is_claiming(it.partition(), 0, 9)
+    assert not worker.is_claiming(it.partition(), 0, 0)
 
     assert await fetching == [0, 2]
 
@@ -112,7 +114,7 @@ async def test_a_record_of_an_open_transaction_cannot_be_claimed(it: ShareLeader
     await it.fill(1, transactional=True, producer_id=ProducerId(7), producer_epoch=ProducerEpoch(0), base_sequence=0)
     worker = it.member("worker")
     worker.claim(it.partition(), 0, [Claim(0, 0, 1), Claim(1, 0, 1)])
-    await soon(lambda: not worker.is_claiming(it.partition(), 0))
+    await soon(lambda: not worker.is_claiming(it.partition(), 0, 0))
     assert it.share_manager.context.granted_claims == 1
 
 
