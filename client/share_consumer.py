@@ -200,7 +200,8 @@ class ShareConsumer[V = Any, K = Any](_ShareConsumerBase):
             runtime.take_back(taker)
             raise
         finally:
-            runtime.give_up(taker, will_ask_again=timed_out and is_brief)
+            if taker.taken is None:
+                runtime.give_up(taker, will_ask_again=timed_out and is_brief)
 
     def __iter__(self) -> Self:
         self._check_open()
@@ -348,7 +349,8 @@ class AsyncShareConsumer[V = Any, K = Any](_ShareConsumerBase):
             runtime.take_back(taker)
             raise
         finally:
-            runtime.give_up(taker, will_ask_again=timed_out and is_brief)
+            if taker.taken is None:
+                runtime.give_up(taker, will_ask_again=timed_out and is_brief)
 
     def __aiter__(self) -> Self:
         self._check_open()

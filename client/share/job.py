@@ -246,19 +246,11 @@ def setter_of(event: asyncio.Event) -> Callable[[], None]:
 def _record(record: pb.Record) -> ConsumerRecord:
     key = record.key if record.HasField("key") else None
     value = record.value if record.HasField("value") else None
-    headers = [(header.key, header.value if header.HasField("value") else None) for header in record.headers]
-    return ConsumerRecord(
-        topic=record.topic,
-        partition=record.partition,
-        leader_epoch=None,
-        offset=record.offset,
-        timestamp=record.timestamp_ms,
-        timestamp_type=record.timestamp_type,
-        key=key,
-        value=value,
-        headers=headers,
-        checksum=None,
-        serialized_key_size=-1 if key is None else len(key),
-        serialized_value_size=-1 if value is None else len(value),
-        serialized_header_size=headers_size(headers) if headers else -1,
-    )
+    headers = None
+    if given := record.headers:
+        headers = [(header.key, header.value if header.HasField("value") else None) for header in given]
+    return ConsumerRecord(  # without keywords, which take twice as long
+        record.topic, record.partition, None, record.offset, record.timestamp_ms, record.timestamp_type, key, value,
+        headers, None, -1 if key is None else len(key), -1 if value is None else len(value),
+        headers_size(headers) if headers else -1,
+    )  # fmt: skip

@@ -97,7 +97,7 @@ class ShareRuntime:
         with self._lock:
             if delivery.is_done:
                 return False
-            delivery.on_done.append(wake)
+            delivery.on_done += (wake,)
             self._core.hurry(self._now_ms())
             self._changed()
             return True
@@ -153,9 +153,11 @@ class ShareRuntime:
     def _changed(self) -> None:
         """Wakes takers and schedules the next step, after a caller has changed the core. Needs the lock."""
         core = self._core
-        now_ms = self._now_ms()
         for taker in core.to_wake():
             taker.wake()
+        if not core.changes.done and core.is_covered_by(self._step_at_ms):
+            return
+        now_ms = self._now_ms()
         due_ms = now_ms if core.changes.done else max(now_ms, core.due_at_ms(now_ms))
         if due_ms < self._step_at_ms:
             self._soon(self._step)
@@ -194,11 +196,11 @@ class ShareRuntime:
             changes.lost = []
         for delivery in lost:
             self._report(delivery)
-        for wake in [
-            *(callback for delivery in done for callback in delivery.on_done),
-            *(taker.wake for taker in takers),
-        ]:
-            wake()
+        for delivery in done:
+            for wake in delivery.on_done:
+                wake()
+        for taker in takers:
+            taker.wake()
 
     def _check_streams(self, now_ms: int) -> float:
         """Ends the streams that are no longer needed or do not respond. Returns when to check again."""

@@ -32,7 +32,7 @@ class Delivery:
     is_done: bool = False
     error: KafkaError | None = None  # why its outcome was not stored
     lost: KafkaError | None = None  # the first sign that another member may get it
-    on_done: list[Callable[[], object]] = field(default_factory=list)  # for the caller; never called here
+    on_done: tuple[Callable[[], object], ...] = ()  # for the caller; never called here
 
     @override
     def __str__(self) -> str:
@@ -58,7 +58,7 @@ class Session:
         self._changes = changes
         self._must_stop = False
         self._locked: dict[int, Delivery] = {}  # begun, and without an outcome
-        self._unsent: list[pb.Acknowledgement] = []
+        self._unsent: list[tuple[Delivery, pb.Outcome.ValueType]] = []
         self._unconfirmed: dict[tuple[int, pb.Outcome.ValueType], tuple[int, Delivery]] = {}  # oldest first
 
     @property
@@ -88,9 +88,7 @@ class Session:
         """Repeats all that has no result on the new stream."""
         self.credit = 0
         self.send_by_ms = now_ms
-        self._unsent = [
-            _acknowledgement(delivery, outcome) for (_, outcome), (_, delivery) in self._unconfirmed.items()
-        ]
+        self._unsent = [(delivery, outcome) for (_, outcome), (_, delivery) in self._unconfirmed.items()]
 
     def arrive(self, job: pb.Job, now_ms: int) -> Delivery:
         self.credit -= 1
@@ -115,9 +113,10 @@ class Session:
         # The text of an exception can have surrogates, which protobuf refuses.
         delivery.reason = reason and dead_letter_reason(reason).encode(errors="replace").decode()
         self.send_by_ms = min(self.send_by_ms, by_ms)
-        self._unconfirmed[delivery.job.id, outcome] = (now_ms, delivery)
-        self._unsent.append(_acknowledgement(delivery, outcome))
-        self._locked.pop(delivery.job.id, None)
+        job_id = delivery.job.id
+        self._unconfirmed[job_id, outcome] = (now_ms, delivery)
+        self._unsent.append((delivery, outcome))
+        self._locked.pop(job_id, None)
 
     def request(self, take: int) -> pb.TakeJobsRequest:
         """Returns the next request, with all acknowledgements that have gathered."""
@@ -126,17 +125,28 @@ class Session:
         self.send_by_ms = math.inf
         self.credit += take
         stop, self._must_stop = self._must_stop, False
-        return pb.TakeJobsRequest(acknowledgements=unsent, take=take, stop=stop)
+        request = pb.TakeJobsRequest(take=take, stop=stop)
+        add = request.acknowledgements.add
+        for delivery, outcome in unsent:
+            acknowledgement = add()
+            acknowledgement.job_id = delivery.job.id
+            acknowledgement.outcome = outcome
+            if delivery.reason:
+                acknowledgement.reason = delivery.reason
+            if outcome == pb.RELEASE:
+                acknowledgement.delay_ms = delivery.delay_ms
+        return request
 
     def confirm(self, result: pb.AcknowledgementResult) -> None:
         """Takes the result of an outcome, or the broker's report that it could not renew a lock."""
         error = error_for(result.error_code, result.error_message) if result.error_code else None
-        if result.outcome == pb.RENEW:
+        outcome = result.outcome
+        if outcome == pb.RENEW:
             if error is not None and result.job_id in self._locked:
                 self.lose(self._locked.pop(result.job_id), error)
             return
-        pending = self._unconfirmed.pop((result.job_id, result.outcome), None)
-        if pending is not None and result.outcome == pending[1].outcome:
+        pending = self._unconfirmed.pop((result.job_id, outcome), None)
+        if pending is not None and outcome == pending[1].outcome:
             self.finish(pending[1], error)
 
     def end(self, error: KafkaError) -> None:
@@ -162,11 +172,6 @@ class Session:
         if delivery.lost is None:
             delivery.lost = error
             self._changes.lost.append(delivery)
-
-
-def _acknowledgement(delivery: Delivery, outcome: pb.Outcome.ValueType) -> pb.Acknowledgement:
-    delay_ms = delivery.delay_ms if outcome == pb.RELEASE else 0
-    return pb.Acknowledgement(job_id=delivery.job.id, outcome=outcome, reason=delivery.reason, delay_ms=delay_ms)
 
 
 def _held_job(delivery: Delivery) -> pb.Job:

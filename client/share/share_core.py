@@ -108,15 +108,21 @@ class ShareCore:
             delivery.outcome = outcome
             if now_ms - delivery.begun_ms <= PACE_WINDOW_MS and not delivery.job.is_last_attempt:
                 self._finished_ms.append(now_ms - self._paused_ms)
-            # A retry may keep other jobs back until its accept arrives. A crash would archive a last attempt.
-            is_plain = delivery.job.delivery_count <= 1 and not delivery.job.is_last_attempt
-            is_streaming = is_plain and delivery.session.credit > 0 and now_ms - self._settled_at_ms < LINGER_MS
-            lingers = outcome != pb.RETURN if self._ready else outcome == pb.ACCEPT and is_streaming
+            if self._ready:
+                lingers = outcome != pb.RETURN
+            else:
+                lingers = outcome == pb.ACCEPT and self._is_streaming(delivery, now_ms)
             by_ms = now_ms + LINGER_MS if lingers else now_ms
             delivery.session.acknowledge(delivery, outcome, reason, now_ms, by_ms)
         self._settled_at_ms = now_ms
         self._timed.pop(delivery, None)
         del self._in_work[delivery.holder]
+
+    def _is_streaming(self, delivery: Delivery, now_ms: int) -> bool:
+        """Returns True if another job will probably arrive soon, and the accept of this one may wait for it."""
+        # A retry may keep other jobs back until its accept arrives. A crash would archive a last attempt.
+        is_plain = delivery.job.delivery_count <= 1 and not delivery.job.is_last_attempt
+        return is_plain and delivery.session.credit > 0 and now_ms - self._settled_at_ms < LINGER_MS
 
     def hurry(self, now_ms: int) -> None:
         """Sends the outcomes without delay, because a caller waits for them to be stored."""
@@ -126,6 +132,8 @@ class ShareCore:
 
     def to_wake(self, *, every: bool = False) -> list[Taker]:
         """Returns the takers for which there is a job now, or all that wait."""
+        if not self._takers:
+            return []
         count = len(self._takers) if every else min(len(self._ready), self._claims)
         takers = [taker for taker in islice(self._takers, count) if not taker.is_woken]
         for taker in takers:
@@ -201,6 +209,23 @@ class ShareCore:
             due_ms = min(due_ms, session.send_by_ms)
         return due_ms
 
+    def is_covered_by(self, step_at_ms: float) -> bool:
+        """Returns True if jobs are in stock, and nothing can be due before this time.
+
+        It saves calling `due_at_ms` for each job. It only checks bounds, so False does not mean that anything is due.
+        """
+        ready = self._ready
+        if not ready or self.current is None or ready[0].arrived_ms + UNCLAIMED_MS < step_at_ms:
+            return False
+        for session in self.sessions:
+            if session.send_by_ms < step_at_ms:
+                return False
+        claims_max = len(self._takers) + 1
+        wanted_max = len(self._finished_ms) + (self._concurrency or claims_max)
+        if _is_low(len(ready) + self.current.credit, claims_max, wanted_max):
+            return False
+        return not self._timed or step_at_ms <= self._timeout_at_ms
+
     @property
     def has_stock(self) -> bool:
         return bool(self._ready)
@@ -233,7 +258,7 @@ class ShareCore:
         # A caller that hands jobs on comes back at once for each free place.
         wanted = len(finished) + ((self._free or claims) if self._takers else claims)
         missing = max(0, wanted - stock)
-        return missing, missing > 0 and (stock < claims or stock <= wanted // 4)
+        return missing, missing > 0 and _is_low(stock, claims, wanted)
 
     @property
     def _return_at_ms(self) -> float:
@@ -245,10 +270,11 @@ class ShareCore:
         return min(unclaimed_ms, _too_old_ms(ready[0]))
 
     def _return_stale(self, now_ms: int) -> None:
-        while self._return_at_ms <= now_ms:
-            index = 0 if _too_old_ms(self._ready[0]) <= now_ms else self._claims
-            delivery = self._ready[index]
-            del self._ready[index]
+        ready = self._ready
+        while ready and ready[0].arrived_ms + UNCLAIMED_MS <= now_ms and self._return_at_ms <= now_ms:
+            index = 0 if _too_old_ms(ready[0]) <= now_ms else self._claims
+            delivery = ready[index]
+            del ready[index]
             self._finished_ms.clear()
             _return(delivery, now_ms)
 
@@ -263,6 +289,11 @@ class ShareCore:
             delivery.outcome = pb.RELEASE
             delivery.session.finish(delivery, error)
             delivery.session.acknowledge(delivery, pb.RELEASE, str(error), now_ms, now_ms)
+
+
+def _is_low(stock: int, claims: int, wanted: int) -> bool:
+    """Returns True if callers would wait for jobs, now or before the response to a later request has arrived."""
+    return stock < claims or stock <= wanted // 4
 
 
 def _too_old_ms(delivery: Delivery) -> float:

@@ -1,6 +1,7 @@
 """How many jobs a share consumer takes, when it returns them, and what it reports as lost."""
 
 import math
+from random import Random
 from typing import Any
 
 import pytest
@@ -302,3 +303,30 @@ def test_any_text_can_be_a_reason() -> None:
 def test_a_wrong_argument_is_named(arguments: Any, message: str) -> None:
     with pytest.raises(KafkaConfigurationError, match=message):
         ShareConsumer(**{"group_id": "g"} | arguments)
+
+
+@pytest.mark.parametrize("timeout_ms", [math.inf, 60])
+@pytest.mark.parametrize("concurrency", [None, 3, 40])
+def test_planning_is_skipped_only_if_nothing_is_due_before_the_next_step(
+    concurrency: int | None, timeout_ms: float
+) -> None:
+    random = Random(0)
+    world = World(concurrency, max_prefetch=30, timeout_ms=timeout_ms)
+    core = world.core
+    takers = [Taker(holder, lambda: None) for holder in range(5)]
+    skipped = 0
+    for _ in range(1500):
+        world.now_ms += random.choice([0] * 30 + [1] * 10 + [50])
+        index = random.randrange(len(takers))
+        if (delivery := takers[index].taken) is None:
+            core.take(takers[index], world.now_ms)
+        else:
+            world.settle(delivery, random.choice([ACCEPT] * 9 + [RETURN]))
+            takers[index] = Taker(index, lambda: None)
+        for step_at_ms in (world.now_ms + 1, world.now_ms + 40, world.now_ms + 200):
+            if core.is_covered_by(step_at_ms):
+                skipped += 1
+                assert core.due_at_ms(world.now_ms) >= step_at_ms
+        if random.random() < 0.2:
+            world.deliver(world.sent()[0])
+    assert skipped > 300
