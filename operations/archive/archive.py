@@ -429,8 +429,7 @@ class ArchivedPartition:
     def _write(self, batch: bytes | bytearray, base_offset: int) -> None:
         if self._file is None:
             self._check_plain(self._folder)
-            for folder in (*reversed(self._folder.parents), self._folder):
-                folder.mkdir(mode=0o700, exist_ok=True)
+            _create_private_folder(self._folder)
             self._path = self._replaced or self.path_at(base_offset)
             self._file = os.fdopen(_create_private(self._unfinished), "wb")
         self._file.write(batch)
@@ -508,6 +507,13 @@ def _readable_bytes(path: Path) -> bytes:
             except OSError:
                 data += bytes(_BLOCK_BYTES)
     return bytes(data)
+
+
+def _create_private_folder(folder: Path) -> None:
+    """Creates a folder and its missing parents. `mkdir(parents=True)` would leave those open to others."""
+    if not folder.is_dir():
+        _create_private_folder(folder.parent)
+        folder.mkdir(mode=0o700, exist_ok=True)
 
 
 def _create_private(path: Path) -> int:

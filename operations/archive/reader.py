@@ -130,11 +130,11 @@ async def _follow_retention(consumer: AsyncConsumer, ends: Mapping[TopicPartitio
     return missed
 
 
-async def check_exists(admin: AsyncAdmin, topic: TopicInfo) -> None:
-    """Checks that the topic still exists with the same id.
+async def check_exists(admin: AsyncAdmin, *topics: TopicInfo) -> None:
+    """Checks that the topics still exist with the same ids.
 
-    :raises UnknownTopicOrPartitionError: the topic was deleted, and perhaps created again
+    :raises UnknownTopicOrPartitionError: one of them was deleted, and perhaps created again
     """
-    (now,) = await admin.describe_topics([topic.name])
-    if now.topic_id != topic.topic_id:
+    described = await admin.describe_topics([topic.name for topic in topics])
+    if {topic.topic_id for topic in described} != {topic.topic_id for topic in topics}:
         raise UnknownTopicOrPartitionError("it was deleted and created again during the backup")

@@ -19,6 +19,7 @@ from .manifest import ArchivedTopic, Manifest
 from .manifest_history import with_logs
 from .reader import Reader, check_exists
 from .repair import repair
+from .start_offsets import StartOffsets
 from .topic_watch import TopicWatch
 
 _REPARTITION_SUFFIX: Final = "-repartition"
@@ -57,6 +58,7 @@ class TopicCopier:
         self._new_ladders: dict[str, tuple[str, int]] = {}  # the ladder of a topic, and where its new copy begins
         self._with_moves: set[str] = set()  # topics whose delayed records have moved since the cut
         self._copied_from: dict[TopicPartition, int] = {}  # nothing was deleted before its copy from here on
+        self._starts = StartOffsets(reader, logs)
         self.lacks_results = False
         """True if records of the cut are missing from a topic that exists, and that the user may read."""
 
@@ -76,7 +78,12 @@ class TopicCopier:
             return topic.name == SCHEMAS_TOPIC or not self._archived[topic.name].is_compacted
 
         copied = self._copied
-        for topic in sorted(topics, key=can_wait):
+        topics = sorted(topics, key=can_wait)
+        readable = (topic for topic in topics if topic.name in self._logs and topic.name not in self._errors)
+        self._starts.plan(
+            topic for topic in readable if not topic.delays_for and self._has_new_records(topic, self._logs[topic.name])
+        )
+        for topic in topics:
             already = copied.records
             skipped = len(copied.skipped)
             missed = copied.missed
@@ -206,12 +213,14 @@ class TopicCopier:
         if topic.name in self._with_moves:
             now = await self._reader.current_logs(topic)
             logs = {name: log._replace(end=max(log.end, now.get(name, log).end)) for name, log in logs.items()}
-        ends = self._archived[topic.name].end_offsets
-        if all(log.end in (log.start, *ends[number : number + 1]) for (_, number), log in logs.items()):
-            return logs  # nothing is new, which saves a request for each quiet topic
-        await check_exists(self._reader.admin, topic)  # or the consumer would wait for it
-        starts = await self._reader.consumer.beginning_offsets(list(logs))
+        if not self._has_new_records(topic, logs):
+            return logs  # which saves a request for each quiet topic
+        starts = await self._starts.of(topic)
         return {name: log.since(starts[name]) for name, log in logs.items()}
+
+    def _has_new_records(self, topic: TopicInfo, logs: Logs) -> bool:
+        ends = self._archived[topic.name].end_offsets
+        return any(log.end not in (log.start, *ends[number : number + 1]) for (_, number), log in logs.items())
 
     async def _safe_removal_marks(
         self, known: ArchivedTopic, logs: Logs, has_until: Mapping[TopicPartition, int | None]
