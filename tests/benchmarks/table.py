@@ -87,6 +87,7 @@ ROWS: Final = (
     *PAGE,
     *COSTS,
     *PAUSES,
+    _klamm_only("queue-worker", "a worker that accepts a backlog of jobs", ordinary.worker, 3),
     _klamm_only("cliffs", "unusual sizes, and how long other clients wait", cliffs.cliffs, 0),
     Row("network", "clients during faults of the network", network.faults, 0),
 )

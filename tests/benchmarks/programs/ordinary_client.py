@@ -43,6 +43,15 @@ class Sdk:
             for record in consumer:
                 yield record.value
 
+    def jobs(self) -> Generator[bytes | None]:
+        from klamm.client import ShareConsumer
+
+        with ShareConsumer(TOPIC, bootstrap_servers=SERVERS, group_id=GROUP) as worker:
+            for job in worker:
+                with job:
+                    value = job.value
+                yield value
+
     def script(self) -> str:
         return (
             "from klamm.client import Producer\n"
@@ -78,6 +87,19 @@ class Confluent:
                 message = consumer.poll()
                 assert message is not None and message.error() is None
                 yield message.value()
+
+    def jobs(self) -> Generator[bytes | None]:
+        from confluent_kafka import ShareConsumer
+
+        settings = {"bootstrap.servers": SERVERS, "group.id": GROUP, "share.acknowledgement.mode": "explicit"}
+        with ShareConsumer({**settings, "log_level": 4}) as worker:
+            worker.subscribe([TOPIC])
+            while True:
+                for message in worker.poll(1.0):
+                    assert message.error() is None
+                    value = message.value()
+                    worker.acknowledge(message)
+                    yield value
 
     def script(self) -> str:
         return (
@@ -148,7 +170,15 @@ def bulk(client: Sdk | Confluent) -> None:
 
 
 def backlog(client: Sdk | Confluent) -> None:
-    with closing(client.values()) as values:
+    take_all(client.values())
+
+
+def worker(client: Sdk | Confluent) -> None:
+    take_all(client.jobs())
+
+
+def take_all(values: Generator[bytes | None]) -> None:
+    with closing(values):
         for count in phases():
             assert sum(1 for _ in islice(values, count)) == count
 
@@ -162,5 +192,5 @@ def script(client: Sdk | Confluent) -> None:
 if PROGRAM == "web":
     asyncio.run(web())
 else:
-    programs = {program.__name__: program for program in (send_and_wait, round_trip, bulk, backlog, script)}
+    programs = {program.__name__: program for program in (send_and_wait, round_trip, bulk, backlog, worker, script)}
     programs[PROGRAM](Sdk() if LIBRARY == "SDK" else Confluent())

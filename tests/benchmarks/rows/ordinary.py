@@ -9,6 +9,8 @@ from typing import Final
 
 from benchmarks import loads
 from benchmarks.row import PARTITIONS, Sample, Work
+from benchmarks.rows.queues import FROM_THE_START
+from contract.share_consumers import configure_group
 
 SDK: Final = "SDK"
 AIOKAFKA: Final = "aiokafka"
@@ -49,6 +51,17 @@ def backlog(work: Work) -> Iterator[Sample]:
     loads.produce(work.servers, topic, count, PARTITIONS, 100)
     for library in (SDK, CONFLUENT):
         yield from _samples(library, _run(work, "backlog", library, _servers(work, library), topic, 1, count))
+
+
+def worker(work: Work) -> Iterator[Sample]:
+    """A queue's worker takes 100,000 jobs from 6 partitions, looks at the value of each, and accepts it. The time
+    begins with its first job. confluent-kafka acknowledges each job explicitly."""
+    count = work.count(100_000)
+    topic = work.topic(PARTITIONS, 3)
+    loads.produce(work.servers, topic, count, PARTITIONS, 100)
+    for library in (SDK, CONFLUENT):
+        configure_group(work.servers, f"{topic}-{library}", FROM_THE_START)
+        yield from _samples(library, _run(work, "worker", library, _servers(work, library), topic, 1, count))
 
 
 def script(work: Work) -> Iterator[Sample]:
