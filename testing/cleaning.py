@@ -102,13 +102,13 @@ def group_ids(admin: Admin) -> set[str]:
 def shapes(admin: Admin, topics: Collection[TopicInfo]) -> dict[str, NewTopic]:
     """Returns the descriptions from which these topics can be created again."""
     resources = [ConfigResource(ConfigResourceType.TOPIC, topic.name) for topic in topics]
-    configs = admin.describe_configs(resources)
+    configs = admin.describe_configs(resources, only_own=True)
     return {
         topic.name: NewTopic(
             topic.name,
             len(topic.partitions),
             len(topic.partitions[0].replicas),
-            topic_configs={entry.name: entry.value for entry in configs[resource] if entry.source == "TOPIC"},
+            topic_configs={entry.name: entry.value for entry in configs[resource]},
         )
         for topic, resource in zip(topics, resources, strict=True)
     }

@@ -44,26 +44,20 @@ def read_rules(client: KitClient) -> Rules:
     admin = client.admin
     layout = client.cluster.layout
     names = (_ALL_BROKERS, *(str(spec.node_id) for spec in layout.brokers))
-    described = admin.describe_configs(ConfigResource(ConfigResourceType.BROKER, name) for name in names)
-    others = admin.list_config_resources([ConfigResourceType.GROUP])
+    brokers = [ConfigResource(ConfigResourceType.BROKER, name) for name in names]
+    groups = admin.list_config_resources([ConfigResourceType.GROUP])
+    settings = {
+        resource: {entry.name: entry.value for entry in entries}
+        for resource, entries in admin.describe_configs([*brokers, *groups], only_own=True).items()
+    }
     has_authorizer = layout.checks_acls
     return Rules(
-        {
-            resource.name: {
-                entry.name: entry.value
-                for entry in entries
-                if entry.source == ("BROKER" if resource.name else "CLUSTER")
-            }
-            for resource, entries in described.items()
-        },
+        {broker.name: settings[broker] for broker in brokers},
         {tuple(sorted(quota.entity.items())): quota.limits for quota in admin.describe_client_quotas()},
         frozenset(admin.describe_acls() if has_authorizer else ()),
         frozenset(credential.user for credential in admin.describe_user_scram_credentials()),
         frozenset(broker.broker_id for broker in admin.describe_cluster().brokers if broker.in_maintenance),
-        {
-            resource: {entry.name: entry.value for entry in entries if entry.source == resource.resource_type.name}
-            for resource, entries in admin.describe_configs(others).items()
-        },
+        {group: settings[group] for group in groups},
     )
 
 

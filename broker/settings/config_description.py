@@ -51,6 +51,7 @@ from ...node.settings.kafka_names import PROTOCOL_MAP
 from ...node.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...node.settings.secret_settings import is_secret
 from ...node.settings.unsupported import Ignored, unsupported_for_groups
+from ...proto.config_sources import is_own_source
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .derived_settings import controller_configs, derived_configs, protocol_map
@@ -92,11 +93,16 @@ class ConfigDescriber:
     session_timeout_ms: Callable[[], int] = int  # as the controllers have told it; 0 until then
 
     def describe(
-        self, image: MetadataImage, resource_type: int, name: str, keys: Collection[str] | None = None
+        self,
+        image: MetadataImage,
+        resource_type: int,
+        name: str,
+        keys: Collection[str] | None = None,
+        only_own: bool = False,
     ) -> DescribedResource:
         """Returns the settings of a resource, limited to `keys` if there are any.
 
-        A broker with the name "" stands for the whole cluster.
+        A broker with the name "" stands for the whole cluster. `only_own` leaves out what is not set on the resource.
         """
         if resource_type == CONFIG_RESOURCE_TOPIC:
             topic = image.topics.get(name)
@@ -109,7 +115,8 @@ class ConfigDescriber:
         elif problem := self._name_error(resource_type, name):
             return DescribedResource(ErrorCode.INVALID_REQUEST, problem)
         elif resource_type == CONFIG_RESOURCE_BROKER:
-            configs = self._broker_configs(image, name)
+            has_own = bool(image.broker_overrides(self.broker_id) if name else image.cluster_config())
+            configs = self._broker_configs(image, name) if has_own or not only_own else ()  # there are hundreds
         elif resource_type == CONFIG_RESOURCE_GROUP:
             configs = self._group_configs(image, name)
             if keys:  # tools that write back all that they have read must not get the authors
@@ -118,6 +125,8 @@ class ConfigDescriber:
             configs = _logger_configs(self.log_levels())
         else:
             configs = ()  # Klamm has no subscriptions to client metrics
+        if only_own:
+            configs = [config for config in configs if is_own_source(config.source.name, resource_type, name)]
         return DescribedResource(configs=[config for config in configs if not keys or config.name in keys])
 
     def names(self, image: MetadataImage, resource_type: int, brokers: Iterable[BrokerId]) -> list[str]:
@@ -373,11 +382,17 @@ class ConfigDescriptions[Entry]:
     """
 
     def __init__(
-        self, describer: ConfigDescriber, image: MetadataImage, convert: Callable[[DescribedConfig], Entry]
+        self,
+        describer: ConfigDescriber,
+        image: MetadataImage,
+        convert: Callable[[DescribedConfig], Entry],
+        *,
+        only_own: bool = False,
     ) -> None:
         self._describer = describer
         self._image = image
         self._convert = convert
+        self._only_own = only_own
         self._of_topics: dict[Hashable, Description[Entry]] = {}
 
     def describe(self, resource_type: int, name: str, keys: frozenset[str]) -> Description[Entry]:
@@ -391,7 +406,7 @@ class ConfigDescriptions[Entry]:
         return self._of_topics[likeness]
 
     def _converted(self, resource_type: int, name: str, keys: frozenset[str]) -> Description[Entry]:
-        described = self._describer.describe(self._image, resource_type, name, keys)
+        described = self._describer.describe(self._image, resource_type, name, keys, self._only_own)
         return described.error, described.message, tuple(map(self._convert, described.configs))
 
 

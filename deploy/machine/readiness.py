@@ -76,7 +76,10 @@ def await_metadata(observer: ClusterObserver, *, deadline: float) -> None:
 
     :raises WaitTimeoutError: this is not the case by the deadline (monotonic clock)
     """
-    end = max((response.metadata_end_offset for response in observer.brokers()), default=0)
+    ends = {response.metadata_end_offset for response in observer.brokers()}
+    if len(ends) <= 1:
+        return
+    end = max(ends)
     _wait(
         lambda: all(response.metadata_end_offset >= end for response in observer.brokers()),
         deadline,

@@ -38,6 +38,21 @@ def described(lines: str = "", **dynamic: str) -> dict[str, DescribedConfig]:
     return by_name
 
 
+def test_only_the_settings_of_the_resource_itself_are_described_on_request() -> None:
+    broker = CombinedConfig.parse(FILE + "log.retention.ms=5").broker
+    describer = ConfigDescriber(broker.node_id, BROKER_DEFINITION, broker.properties)
+    cluster = cluster_of(1)
+
+    def own(name: str) -> dict[str, str | None]:
+        configs = describer.describe(cluster.image, CONFIG_RESOURCE_BROKER, name, only_own=True).configs
+        return {config.name: config.value for config in configs}
+
+    assert (own(""), own("1")) == ({}, {})
+    cluster.configure(None, **{"message.max.bytes": "7000"})
+    assert (own(""), own("1")) == ({"message.max.bytes": "7000"}, {})
+    assert describer.describe(cluster.image, CONFIG_RESOURCE_BROKER, "2", only_own=True).error
+
+
 @pytest.mark.parametrize(("minimum", "maximum"), [("5", "604800000"), ("864000000", "864000000")])
 def test_a_topic_describes_the_longest_compaction_lag_that_follows_from_its_shortest(minimum, maximum) -> None:
     broker = CombinedConfig.parse(FILE).broker
