@@ -3,7 +3,6 @@
 isort:skip_file
 What brokers keep in a bucket. broker/bucket/objects.py describes the format of an object."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -52,12 +51,9 @@ class RemoteBlock(_message.Message):
         leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["crc", b"crc", "end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "max_timestamp", b"max_timestamp", "records_bytes", b"records_bytes", "size_bytes", b"size_bytes"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoteBlock: _TypeAlias = RemoteBlock  # noqa: Y015
@@ -85,12 +81,9 @@ class BlockAborts(_message.Message):
         marker_offsets: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offsets", b"first_offsets", "marker_offsets", b"marker_offsets", "producer_ids", b"producer_ids"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BlockAborts: _TypeAlias = BlockAborts  # noqa: Y015
@@ -124,12 +117,9 @@ class RemoteObject(_message.Message):
         created_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "blocks", b"blocks", "created_ms", b"created_ms", "key", b"key", "size_bytes", b"size_bytes"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoteObject: _TypeAlias = RemoteObject  # noqa: Y015
@@ -164,12 +154,9 @@ class ObjectFooter(_message.Message):
         is_tiered: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["entry", b"entry"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["earlier", b"earlier", "entry", b"entry", "is_tiered", b"is_tiered", "producers", b"producers", "start_offset", b"start_offset"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ObjectFooter: _TypeAlias = ObjectFooter  # noqa: Y015
@@ -219,12 +206,9 @@ class RemoteLogRecord(_message.Message):
         recovery_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "generation", b"generation", "is_tiered", b"is_tiered", "newest", b"newest", "partition", b"partition", "recovery_offset", b"recovery_offset", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoteLogRecord: _TypeAlias = RemoteLogRecord  # noqa: Y015

@@ -3,7 +3,6 @@
 isort:skip_file
 How nodes compare their wall clocks. Heartbeats and Raft messages carry these (rule 42)."""
 
-from typing import override
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 import builtins as _builtins
@@ -40,14 +39,11 @@ class ClockStamp(_message.Message):
         echo_ms: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_echo_ms", b"_echo_ms", "echo_ms", b"echo_ms"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_echo_ms", b"_echo_ms", "echo_ms", b"echo_ms", "monotonic_ms", b"monotonic_ms", "wall_ms", b"wall_ms"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__echo_ms: _TypeAlias = _typing.Literal["echo_ms"]  # noqa: Y015
     _WhichOneofArgType__echo_ms: _TypeAlias = _typing.Literal["_echo_ms", b"_echo_ms"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__echo_ms) -> _WhichOneofReturnType__echo_ms | None: ...
 
 Global___ClockStamp: _TypeAlias = ClockStamp  # noqa: Y015
@@ -75,14 +71,11 @@ class ClockVerdict(_message.Message):
         skew_max_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_majority_wall_ms", b"_majority_wall_ms", "majority_wall_ms", b"majority_wall_ms"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_majority_wall_ms", b"_majority_wall_ms", "is_split", b"is_split", "majority_wall_ms", b"majority_wall_ms", "skew_max_ms", b"skew_max_ms"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__majority_wall_ms: _TypeAlias = _typing.Literal["majority_wall_ms"]  # noqa: Y015
     _WhichOneofArgType__majority_wall_ms: _TypeAlias = _typing.Literal["_majority_wall_ms", b"_majority_wall_ms"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__majority_wall_ms) -> _WhichOneofReturnType__majority_wall_ms | None: ...
 
 Global___ClockVerdict: _TypeAlias = ClockVerdict  # noqa: Y015

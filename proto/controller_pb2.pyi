@@ -3,7 +3,6 @@
 isort:skip_file
 What brokers ask of controllers. Internal to a cluster: both ends are of one version."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -115,12 +114,9 @@ class BrokerHeartbeat(_message.Message):
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "disk", b"disk", "link_report", b"link_report", "problems", b"problems"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "clock", b"clock", "disk", b"disk", "leaderless_logs", b"leaderless_logs", "link_report", b"link_report", "metadata_end_offset", b"metadata_end_offset", "problems", b"problems", "reachable_brokers", b"reachable_brokers", "unclean_start", b"unclean_start", "unreachable_brokers", b"unreachable_brokers", "want_fence", b"want_fence", "want_shutdown", b"want_shutdown"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerHeartbeat: _TypeAlias = BrokerHeartbeat  # noqa: Y015
@@ -161,12 +157,9 @@ class LeaderlessLog(_message.Message):
         absent: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["log", b"log"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["absent", b"absent", "damaged", b"damaged", "failed", b"failed", "leader_epoch", b"leader_epoch", "log", b"log", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LeaderlessLog: _TypeAlias = LeaderlessLog  # noqa: Y015
@@ -186,12 +179,9 @@ class ReportStallRequest(_message.Message):
         broker_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReportStallRequest: _TypeAlias = ReportStallRequest  # noqa: Y015
@@ -204,12 +194,9 @@ class ReportStallResponse(_message.Message):
         self,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReportStallResponse: _TypeAlias = ReportStallResponse  # noqa: Y015
@@ -243,12 +230,9 @@ class BrokerDisk(_message.Message):
         crowded: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "crowded", b"crowded", "free_bytes", b"free_bytes", "state", b"state", "total_bytes", b"total_bytes"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerDisk: _TypeAlias = BrokerDisk  # noqa: Y015
@@ -304,12 +288,9 @@ class BrokerHeartbeatResponse(_message.Message):
         clock_verdict: _clock_pb2.ClockVerdict | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["clock", b"clock", "clock_verdict", b"clock_verdict"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "clock", b"clock", "clock_verdict", b"clock_verdict", "controllers", b"controllers", "error_code", b"error_code", "full_brokers", b"full_brokers", "is_caught_up", b"is_caught_up", "is_fenced", b"is_fenced", "session_timeout_ms", b"session_timeout_ms", "should_shut_down", b"should_shut_down"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerHeartbeatResponse: _TypeAlias = BrokerHeartbeatResponse  # noqa: Y015
@@ -340,12 +321,9 @@ class FollowMetadataRequest(_message.Message):
         seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "cluster_id", b"cluster_id", "next_offset", b"next_offset", "seen", b"seen"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FollowMetadataRequest: _TypeAlias = FollowMetadataRequest  # noqa: Y015
@@ -373,12 +351,9 @@ class DescribeQuorumRequest(_message.Message):
         seen: _metadata_pb2.MetadataPosition | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["seen", b"seen"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "seen", b"seen", "without_problems", b"without_problems"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeQuorumRequest: _TypeAlias = DescribeQuorumRequest  # noqa: Y015
@@ -432,17 +407,14 @@ class QuorumNode(_message.Message):
         uses_unix_socket: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms", "_last_heard_ms", b"_last_heard_ms", "controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "is_leader", b"is_leader", "lag", b"lag", "last_caught_up_ms", b"last_caught_up_ms", "last_heard_ms", b"last_heard_ms", "log_end_index", b"log_end_index", "port", b"port", "reachable", b"reachable", "uses_unix_socket", b"uses_unix_socket"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__last_caught_up_ms: _TypeAlias = _typing.Literal["last_caught_up_ms"]  # noqa: Y015
     _WhichOneofArgType__last_caught_up_ms: _TypeAlias = _typing.Literal["_last_caught_up_ms", b"_last_caught_up_ms"]  # noqa: Y015
     _WhichOneofReturnType__last_heard_ms: _TypeAlias = _typing.Literal["last_heard_ms"]  # noqa: Y015
     _WhichOneofArgType__last_heard_ms: _TypeAlias = _typing.Literal["_last_heard_ms", b"_last_heard_ms"]  # noqa: Y015
     @_typing.overload
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__last_caught_up_ms) -> _WhichOneofReturnType__last_caught_up_ms | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__last_heard_ms) -> _WhichOneofReturnType__last_heard_ms | None: ...
@@ -472,12 +444,9 @@ class ControllerContacts(_message.Message):
         controllers: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "controllers", b"controllers"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ControllerContacts: _TypeAlias = ControllerContacts  # noqa: Y015
@@ -567,12 +536,9 @@ class DescribeQuorumResponse(_message.Message):
         observers: _abc.Iterable[Global___QuorumNode] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["problems", b"problems"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["active_controller_id", b"active_controller_id", "cluster_id", b"cluster_id", "commit_index", b"commit_index", "controller_epoch", b"controller_epoch", "controller_id", b"controller_id", "disks", b"disks", "fenced_brokers", b"fenced_brokers", "is_behind", b"is_behind", "links", b"links", "metadata_end_offset", b"metadata_end_offset", "nodes", b"nodes", "observers", b"observers", "participants", b"participants", "problems", b"problems", "quorum_id", b"quorum_id", "ready", b"ready", "voter", b"voter"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeQuorumResponse: _TypeAlias = DescribeQuorumResponse  # noqa: Y015

@@ -3,7 +3,6 @@
 isort:skip_file
 Digests of the records of one replica, by which `klamm verify` compares replicas without copying them."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -111,12 +110,9 @@ class DigestReplicaRequest(_message.Message):
         with_entries: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["by_record", b"by_record", "end_offset", b"end_offset", "first_offset", b"first_offset", "partition", b"partition", "stable_offset", b"stable_offset", "topic", b"topic", "topic_id", b"topic_id", "with_entries", b"with_entries"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DigestReplicaRequest: _TypeAlias = DigestReplicaRequest  # noqa: Y015
@@ -146,12 +142,9 @@ class DigestEntry(_message.Message):
         role: Global___RecordRole.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "first_offset", b"first_offset", "key_digest", b"key_digest", "last_offset", b"last_offset", "role", b"role"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DigestEntry: _TypeAlias = DigestEntry  # noqa: Y015
@@ -218,12 +211,9 @@ class DigestReplicaResponse(_message.Message):
         start_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["damage_end_offset", b"damage_end_offset", "digest", b"digest", "entries", b"entries", "error_code", b"error_code", "error_message", b"error_message", "high_watermark", b"high_watermark", "is_compacted", b"is_compacted", "last_stable_offset", b"last_stable_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "read_bytes", b"read_bytes", "size_bytes", b"size_bytes", "start_offset", b"start_offset", "state", b"state"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DigestReplicaResponse: _TypeAlias = DigestReplicaResponse  # noqa: Y015

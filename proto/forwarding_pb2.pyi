@@ -5,7 +5,6 @@ What a broker asks of the leader of a partition or the coordinator of a group, f
 records.proto. The broker that asks has checked the client's permissions.
 """
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -44,12 +43,9 @@ class ForwardingFrame(_message.Message):
         piece: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["messages", b"messages", "piece", b"piece"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardingFrame: _TypeAlias = ForwardingFrame  # noqa: Y015
@@ -78,12 +74,9 @@ class ForwardedRequest(_message.Message):
             client_id: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["client_id", b"client_id", "owner", b"owner", "user", b"user"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
@@ -135,12 +128,9 @@ class ForwardedRequest(_message.Message):
             renews_locks: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "generation", b"generation", "group_id", b"group_id", "kept", b"kept", "member_id", b"member_id", "partitions", b"partitions", "renews_locks", b"renews_locks", "session_id", b"session_id", "user", b"user"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
@@ -172,12 +162,9 @@ class ForwardedRequest(_message.Message):
             number: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["max_bytes", b"max_bytes", "max_records", b"max_records", "max_wait_ms", b"max_wait_ms", "number", b"number", "record_bytes_max", b"record_bytes_max", "session_id", b"session_id"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
@@ -196,12 +183,9 @@ class ForwardedRequest(_message.Message):
             acknowledgements: _abc.Iterable[Global___ForwardedAcknowledgement] | None = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledgements", b"acknowledgements", "session_id", b"session_id"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     NUMBER_FIELD_NUMBER: _builtins.int
@@ -313,14 +297,11 @@ class ForwardedRequest(_message.Message):
         is_interrupted: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "backup_cut", b"backup_cut", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "measure", b"measure", "moved", b"moved", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["acknowledge", b"acknowledge", "append", b"append", "backup_cut", b"backup_cut", "cancel", b"cancel", "check_partitions", b"check_partitions", "close_session", b"close_session", "content", b"content", "heartbeat", b"heartbeat", "is_interrupted", b"is_interrupted", "lost_take", b"lost_take", "measure", b"measure", "moved", b"moved", "number", b"number", "open_session", b"open_session", "partitions_added", b"partitions_added", "read", b"read", "record_searches", b"record_searches", "requester", b"requester", "round", b"round", "share_state", b"share_state", "take", b"take", "wait", b"wait", "write_markers", b"write_markers"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_content: _TypeAlias = _typing.Literal["cancel", "append", "read", "wait", "heartbeat", "open_session", "take", "acknowledge", "close_session", "share_state", "check_partitions", "write_markers", "partitions_added", "moved", "round", "measure", "record_searches", "backup_cut"]  # noqa: Y015
     _WhichOneofArgType_content: _TypeAlias = _typing.Literal["content", b"content"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType_content) -> _WhichOneofReturnType_content | None: ...
 
 Global___ForwardedRequest: _TypeAlias = ForwardedRequest  # noqa: Y015
@@ -347,12 +328,9 @@ class ForwardedResponse(_message.Message):
             error_code: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     NUMBER_FIELD_NUMBER: _builtins.int
@@ -433,12 +411,9 @@ class ForwardedResponse(_message.Message):
         record_searches: Global___RecordSearches | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedResponse: _TypeAlias = ForwardedResponse  # noqa: Y015
@@ -465,12 +440,9 @@ class ForwardedPartition(_message.Message):
         leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["leader_epoch", b"leader_epoch", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedPartition: _TypeAlias = ForwardedPartition  # noqa: Y015
@@ -490,12 +462,9 @@ class RecordSearches(_message.Message):
         searches: _abc.Iterable[Global___RecordSearch] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["searches", b"searches"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecordSearches: _TypeAlias = RecordSearches  # noqa: Y015
@@ -525,12 +494,9 @@ class RecordSearch(_message.Message):
         is_record: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["is_record", b"is_record", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecordSearch: _TypeAlias = RecordSearch  # noqa: Y015
@@ -558,12 +524,9 @@ class ForwardedAppend(_message.Message):
         flush: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["batch", b"batch", "flush", b"flush", "partition", b"partition", "timeout_ms", b"timeout_ms"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedAppend: _TypeAlias = ForwardedAppend  # noqa: Y015
@@ -590,12 +553,9 @@ class ForwardedMove(_message.Message):
         leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["partition", b"partition"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "leader_epoch", b"leader_epoch", "partition", b"partition"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedMove: _TypeAlias = ForwardedMove  # noqa: Y015
@@ -622,12 +582,9 @@ class ForwardedRead(_message.Message):
         record_bytes_max: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["max_bytes", b"max_bytes", "record_bytes_max", b"record_bytes_max", "request", b"request"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedRead: _TypeAlias = ForwardedRead  # noqa: Y015
@@ -661,12 +618,9 @@ class ForwardedHeartbeat(_message.Message):
         client_host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["client_host", b"client_host", "client_id", b"client_id", "group_id", b"group_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "topics", b"topics"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedHeartbeat: _TypeAlias = ForwardedHeartbeat  # noqa: Y015
@@ -702,12 +656,9 @@ class ForwardedAcknowledgement(_message.Message):
         claim: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["claim", b"claim", "delay_ms", b"delay_ms", "offset", b"offset", "outcome", b"outcome", "partition", b"partition", "reason", b"reason", "topic", b"topic"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ForwardedAcknowledgement: _TypeAlias = ForwardedAcknowledgement  # noqa: Y015

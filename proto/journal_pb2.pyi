@@ -3,7 +3,6 @@
 isort:skip_file
 The entries of the controllers' Raft journal, from metadata.version 37 on. Below that level, an entry is a Command."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -40,12 +39,9 @@ class JournalEntry(_message.Message):
         decision: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["decision", b"decision", "decision_version", b"decision_version"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___JournalEntry: _TypeAlias = JournalEntry  # noqa: Y015
@@ -83,12 +79,9 @@ class Decision(_message.Message):
         response: _command_pb2.CommandResponse | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["header", b"header", "response", b"response"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["header", b"header", "is_carried_out", b"is_carried_out", "previous_seed", b"previous_seed", "records", b"records", "response", b"response"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Decision: _TypeAlias = Decision  # noqa: Y015

@@ -3,7 +3,6 @@
 isort:skip_file
 Which nodes cannot reach which others. Nodes probe each other, and pass on what they have learned."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -35,12 +34,9 @@ class LinkEnd(_message.Message):
         node_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["is_controller", b"is_controller", "node_id", b"node_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LinkEnd: _TypeAlias = LinkEnd  # noqa: Y015
@@ -86,12 +82,9 @@ class LinkReport(_message.Message):
         suspected_brokers: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["node", b"node"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "failures", b"failures", "hears_controller", b"hears_controller", "node", b"node", "running_ms", b"running_ms", "suspected_brokers", b"suspected_brokers", "version", b"version"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LinkReport: _TypeAlias = LinkReport  # noqa: Y015
@@ -119,7 +112,7 @@ class FailedProbes(_message.Message):
     only_large: _builtins.bool
     """in the latest attempt, a small probe was answered and a padded one was not"""
     is_cut: _builtins.bool
-    """the node that probes has found the link to be cut (cluster/link.py)"""
+    """the node that probes has found the link to be cut (node/links/link.py)"""
     @_builtins.property
     def target(self) -> Global___LinkEnd: ...
     def __init__(
@@ -134,12 +127,9 @@ class FailedProbes(_message.Message):
         is_cut: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["target", b"target"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "first_ms", b"first_ms", "is_cut", b"is_cut", "last_ms", b"last_ms", "only_large", b"only_large", "target", b"target", "time_ms", b"time_ms"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FailedProbes: _TypeAlias = FailedProbes  # noqa: Y015
@@ -171,12 +161,9 @@ class ProbeRequest(_message.Message):
         padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["report", b"report", "target", b"target"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "padding", b"padding", "report", b"report", "target", b"target"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProbeRequest: _TypeAlias = ProbeRequest  # noqa: Y015
@@ -200,12 +187,9 @@ class ProbeResponse(_message.Message):
         padding: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["padding", b"padding", "reports", b"reports"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProbeResponse: _TypeAlias = ProbeResponse  # noqa: Y015

@@ -7,7 +7,6 @@ A record states new facts in full and never a difference, so that replaying one 
 numbered: the first record ever committed has offset 0. Absent ids and epochs are -1 and "" on the wire.
 """
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -104,12 +103,9 @@ class Endpoint(_message.Message):
         port: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["host", b"host", "name", b"name", "port", b"port"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Endpoint: _TypeAlias = Endpoint  # noqa: Y015
@@ -165,14 +161,11 @@ class RegisterBrokerRecord(_message.Message):
         worker_of: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "worker_of", b"worker_of"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "endpoints", b"endpoints", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown", "in_maintenance", b"in_maintenance", "incarnation_id", b"incarnation_id", "log_dir_id", b"log_dir_id", "metadata_version", b"metadata_version", "rack", b"rack", "worker_of", b"worker_of"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
     _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__worker_of) -> _WhichOneofReturnType__worker_of | None: ...
 
 Global___RegisterBrokerRecord: _TypeAlias = RegisterBrokerRecord  # noqa: Y015
@@ -200,12 +193,9 @@ class BrokerRegistrationChangeRecord(_message.Message):
         in_controlled_shutdown: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "fenced", b"fenced", "in_controlled_shutdown", b"in_controlled_shutdown"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___BrokerRegistrationChangeRecord: _TypeAlias = BrokerRegistrationChangeRecord  # noqa: Y015
@@ -225,12 +215,9 @@ class UnregisterBrokerRecord(_message.Message):
         broker_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___UnregisterBrokerRecord: _TypeAlias = UnregisterBrokerRecord  # noqa: Y015
@@ -251,12 +238,9 @@ class TopicRecord(_message.Message):
         topic_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TopicRecord: _TypeAlias = TopicRecord  # noqa: Y015
@@ -345,12 +329,9 @@ class PartitionRecord(_message.Message):
         elections: Global___ElectionState | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["elections", b"elections"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["adding_replicas", b"adding_replicas", "elections", b"elections", "eligible_leader_replicas", b"eligible_leader_replicas", "empty_replicas", b"empty_replicas", "first_leader_epoch", b"first_leader_epoch", "isr", b"isr", "last_known_leader", b"last_known_leader", "leader", b"leader", "leader_epoch", b"leader_epoch", "leader_recovery_state", b"leader_recovery_state", "partition", b"partition", "partition_epoch", b"partition_epoch", "removing_replicas", b"removing_replicas", "replicas", b"replicas", "target_replicas", b"target_replicas", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PartitionRecord: _TypeAlias = PartitionRecord  # noqa: Y015
@@ -402,14 +383,11 @@ class ElectionState(_message.Message):
         lossy_leader_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch", "complete_leader_epoch", b"complete_leader_epoch", "conflicting_replicas", b"conflicting_replicas", "deposed", b"deposed", "eligible_since_offset", b"eligible_since_offset", "last_known_elr", b"last_known_elr", "lossy_leader_epoch", b"lossy_leader_epoch", "unclean_leader_epoch", b"unclean_leader_epoch", "uncommitted_leader_epoch", b"uncommitted_leader_epoch", "uncompared_replicas", b"uncompared_replicas", "unconfirmed", b"unconfirmed"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__complete_leader_epoch: _TypeAlias = _typing.Literal["complete_leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__complete_leader_epoch: _TypeAlias = _typing.Literal["_complete_leader_epoch", b"_complete_leader_epoch"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__complete_leader_epoch) -> _WhichOneofReturnType__complete_leader_epoch | None: ...
 
 Global___ElectionState: _TypeAlias = ElectionState  # noqa: Y015
@@ -426,12 +404,9 @@ class RemoveTopicRecord(_message.Message):
         topic_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemoveTopicRecord: _TypeAlias = RemoveTopicRecord  # noqa: Y015
@@ -458,14 +433,11 @@ class ConfigRecord(_message.Message):
         value: _builtins.str | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_value", b"_value", "value", b"value"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_value", b"_value", "key", b"key", "resource_name", b"resource_name", "resource_type", b"resource_type", "value", b"value"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__value: _TypeAlias = _typing.Literal["value"]  # noqa: Y015
     _WhichOneofArgType__value: _TypeAlias = _typing.Literal["_value", b"_value"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
 
 Global___ConfigRecord: _TypeAlias = ConfigRecord  # noqa: Y015
@@ -490,12 +462,9 @@ class ProducerIdsRecord(_message.Message):
         next_producer_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "next_producer_id", b"next_producer_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProducerIdsRecord: _TypeAlias = ProducerIdsRecord  # noqa: Y015
@@ -517,12 +486,9 @@ class ControllerChangeRecord(_message.Message):
         controller_epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_epoch", b"controller_epoch", "controller_id", b"controller_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ControllerChangeRecord: _TypeAlias = ControllerChangeRecord  # noqa: Y015
@@ -552,12 +518,9 @@ class ClusterRecord(_message.Message):
         metadata_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "first_leader_epoch", b"first_leader_epoch", "metadata_version", b"metadata_version", "secret", b"secret"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClusterRecord: _TypeAlias = ClusterRecord  # noqa: Y015
@@ -578,12 +541,9 @@ class AccessControlEntryRecord(_message.Message):
         removed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["entry", b"entry"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["entry", b"entry", "removed", b"removed"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AccessControlEntryRecord: _TypeAlias = AccessControlEntryRecord  # noqa: Y015
@@ -606,12 +566,9 @@ class ScramCredentialRecord(_message.Message):
         removed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["credential", b"credential", "removed", b"removed"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ScramCredentialRecord: _TypeAlias = ScramCredentialRecord  # noqa: Y015
@@ -629,12 +586,9 @@ class ClientQuotaRecord(_message.Message):
         quota: _security_pb2.ClientQuota | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["quota", b"quota"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["quota", b"quota"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ClientQuotaRecord: _TypeAlias = ClientQuotaRecord  # noqa: Y015
@@ -653,12 +607,9 @@ class RoundRecord(_message.Message):
         number: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["number", b"number"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundRecord: _TypeAlias = RoundRecord  # noqa: Y015
@@ -688,12 +639,9 @@ class RecoveryRecord(_message.Message):
         closed_access: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["closed_access", b"closed_access", "offset", b"offset", "unset_topics", b"unset_topics"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RecoveryRecord: _TypeAlias = RecoveryRecord  # noqa: Y015
@@ -713,12 +661,9 @@ class DeletedTopicsRecord(_message.Message):
         topic_ids: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["topic_ids", b"topic_ids"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DeletedTopicsRecord: _TypeAlias = DeletedTopicsRecord  # noqa: Y015
@@ -800,14 +745,11 @@ class MetadataRecord(_message.Message):
         deleted_topics: Global___DeletedTopicsRecord | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "round", b"round", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["access_control_entry", b"access_control_entry", "broker_registration_change", b"broker_registration_change", "client_quota", b"client_quota", "cluster", b"cluster", "config", b"config", "controller_change", b"controller_change", "deleted_topics", b"deleted_topics", "partition", b"partition", "producer_ids", b"producer_ids", "record", b"record", "recovery", b"recovery", "register_broker", b"register_broker", "remote_log", b"remote_log", "remove_topic", b"remove_topic", "round", b"round", "scram_credential", b"scram_credential", "topic", b"topic", "unregister_broker", b"unregister_broker"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_record: _TypeAlias = _typing.Literal["register_broker", "broker_registration_change", "unregister_broker", "topic", "partition", "remove_topic", "config", "producer_ids", "controller_change", "cluster", "access_control_entry", "scram_credential", "client_quota", "remote_log", "round", "recovery", "deleted_topics"]  # noqa: Y015
     _WhichOneofArgType_record: _TypeAlias = _typing.Literal["record", b"record"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType_record) -> _WhichOneofReturnType_record | None: ...
 
 Global___MetadataRecord: _TypeAlias = MetadataRecord  # noqa: Y015
@@ -851,12 +793,9 @@ class MetadataBatch(_message.Message):
         tenure_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "end_offset", b"end_offset", "is_snapshot", b"is_snapshot", "last_of_snapshot", b"last_of_snapshot", "mid_command", b"mid_command", "records", b"records", "tenure_id", b"tenure_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MetadataBatch: _TypeAlias = MetadataBatch  # noqa: Y015
@@ -882,12 +821,9 @@ class ControllerTenure(_message.Message):
         tenure_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_epoch", b"controller_epoch", "start_offset", b"start_offset", "tenure_id", b"tenure_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ControllerTenure: _TypeAlias = ControllerTenure  # noqa: Y015
@@ -924,12 +860,9 @@ class MetadataPosition(_message.Message):
         logs_are_ahead: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "controller_epoch", b"controller_epoch", "end_offset", b"end_offset", "logs_are_ahead", b"logs_are_ahead", "settings_offset", b"settings_offset", "tenure_id", b"tenure_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MetadataPosition: _TypeAlias = MetadataPosition  # noqa: Y015
@@ -952,12 +885,9 @@ class RememberedResponse(_message.Message):
         response: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["request_id", b"request_id", "response", b"response"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RememberedResponse: _TypeAlias = RememberedResponse  # noqa: Y015
@@ -1008,12 +938,9 @@ class ControllerSnapshot(_message.Message):
         tenures: _abc.Iterable[Global___ControllerTenure] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["decision_version", b"decision_version", "end_offset", b"end_offset", "format", b"format", "last_seed", b"last_seed", "last_time_ms", b"last_time_ms", "records", b"records", "responses", b"responses", "tenures", b"tenures"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ControllerSnapshot: _TypeAlias = ControllerSnapshot  # noqa: Y015

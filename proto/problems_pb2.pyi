@@ -3,7 +3,6 @@
 isort:skip_file
 What is wrong in a cluster, as the node that sees it tells. The status, the console and the metrics show these."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -337,12 +336,9 @@ class ProblemTraits(_message.Message):
         is_of_cluster: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["is_fault", b"is_fault", "is_of_cluster", b"is_of_cluster", "name", b"name", "page", b"page", "severity", b"severity"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProblemTraits: _TypeAlias = ProblemTraits  # noqa: Y015
@@ -401,12 +397,9 @@ class Problem(_message.Message):
         group_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["traits", b"traits"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "controller_id", b"controller_id", "end_offset", b"end_offset", "first_offset", b"first_offset", "group_id", b"group_id", "kind", b"kind", "message", b"message", "partition", b"partition", "time_ms", b"time_ms", "topic", b"topic", "traits", b"traits"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Problem: _TypeAlias = Problem  # noqa: Y015
@@ -445,12 +438,9 @@ class ProblemReport(_message.Message):
         unheard_brokers: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["events", b"events", "faults_left_out", b"faults_left_out", "notices_left_out", b"notices_left_out", "problems", b"problems", "unheard_brokers", b"unheard_brokers"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ProblemReport: _TypeAlias = ProblemReport  # noqa: Y015

@@ -3,7 +3,6 @@
 isort:skip_file
 Raft messages between controllers, in place of the library's pickles."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -39,12 +38,9 @@ class RaftEntry(_message.Message):
         term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "index", b"index", "term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RaftEntry: _TypeAlias = RaftEntry  # noqa: Y015
@@ -81,12 +77,9 @@ class AppendEntries(_message.Message):
         admit_learner_id: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["admit_learner_id", b"admit_learner_id", "commit_index", b"commit_index", "entries", b"entries", "has_previous", b"has_previous", "previous_index", b"previous_index", "previous_term", b"previous_term", "term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AppendEntries: _TypeAlias = AppendEntries  # noqa: Y015
@@ -127,12 +120,9 @@ class InstallSnapshot(_message.Message):
         last_term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "data", b"data", "last_index", b"last_index", "last_term", b"last_term", "offset", b"offset", "part", b"part", "term", b"term", "total_bytes", b"total_bytes"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___InstallSnapshot: _TypeAlias = InstallSnapshot  # noqa: Y015
@@ -161,12 +151,9 @@ class Voter(_message.Message):
         port: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_id", b"controller_id", "directory_id", b"directory_id", "host", b"host", "port", b"port"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Voter: _TypeAlias = Voter  # noqa: Y015
@@ -196,12 +183,9 @@ class VoterSet(_message.Message):
         recovered_index: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["recovered_index", b"recovered_index", "request_id", b"request_id", "voters", b"voters"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___VoterSet: _TypeAlias = VoterSet  # noqa: Y015
@@ -232,12 +216,9 @@ class RequestVote(_message.Message):
         voter_directory_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["last_log_index", b"last_log_index", "last_log_term", b"last_log_term", "pre_vote", b"pre_vote", "term", b"term", "voter_directory_id", b"voter_directory_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RequestVote: _TypeAlias = RequestVote  # noqa: Y015
@@ -265,12 +246,9 @@ class VoteGranted(_message.Message):
         directory_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "pre_vote", b"pre_vote", "refused", b"refused", "term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___VoteGranted: _TypeAlias = VoteGranted  # noqa: Y015
@@ -304,12 +282,9 @@ class NextNodeIndex(_message.Message):
         directory_id: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["directory_id", b"directory_id", "learner_id", b"learner_id", "next_node_index", b"next_node_index", "reset", b"reset", "success", b"success", "term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___NextNodeIndex: _TypeAlias = NextNodeIndex  # noqa: Y015
@@ -324,12 +299,9 @@ class Observe(_message.Message):
         self,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Observe: _TypeAlias = Observe  # noqa: Y015
@@ -347,12 +319,9 @@ class TimeoutNow(_message.Message):
         term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TimeoutNow: _TypeAlias = TimeoutNow  # noqa: Y015
@@ -421,14 +390,11 @@ class RaftMessage(_message.Message):
         clock: _clock_pb2.ClockStamp | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "contacts", b"contacts", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "clock", b"clock", "cluster_token", b"cluster_token", "contacts", b"contacts", "decision_version", b"decision_version", "install_snapshot", b"install_snapshot", "message", b"message", "next_node_index", b"next_node_index", "observe", b"observe", "request_vote", b"request_vote", "sender", b"sender", "sender_id", b"sender_id", "timeout_now", b"timeout_now", "vote_granted", b"vote_granted"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["append_entries", "install_snapshot", "request_vote", "vote_granted", "next_node_index", "timeout_now", "observe"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 
 Global___RaftMessage: _TypeAlias = RaftMessage  # noqa: Y015
@@ -441,12 +407,9 @@ class RaftStreamEnd(_message.Message):
         self,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RaftStreamEnd: _TypeAlias = RaftStreamEnd  # noqa: Y015

@@ -3,7 +3,6 @@
 isort:skip_file
 What `klamm recover` reads from the data folders of brokers and controllers. These are files, not calls."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -39,12 +38,9 @@ class MetadataCopy(_message.Message):
         records: _abc.Iterable[_metadata_pb2.MetadataRecord] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "records", b"records"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___MetadataCopy: _TypeAlias = MetadataCopy  # noqa: Y015
@@ -73,12 +69,9 @@ class EpochStart(_message.Message):
         is_first: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "crc", b"crc", "epoch", b"epoch", "is_first", b"is_first"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___EpochStart: _TypeAlias = EpochStart  # noqa: Y015
@@ -118,12 +111,9 @@ class LogSurvey(_message.Message):
         epoch_starts: _abc.Iterable[Global___EpochStart] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["epoch_starts", b"epoch_starts", "first_leader_epoch", b"first_leader_epoch", "last_leader_epoch", b"last_leader_epoch", "last_producer_id", b"last_producer_id", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___LogSurvey: _TypeAlias = LogSurvey  # noqa: Y015
@@ -149,12 +139,9 @@ class InternalTopic(_message.Message):
             value: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     NAME_FIELD_NUMBER: _builtins.int
@@ -172,12 +159,9 @@ class InternalTopic(_message.Message):
         configs: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "name", b"name", "partition_count", b"partition_count"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___InternalTopic: _TypeAlias = InternalTopic  # noqa: Y015
@@ -232,14 +216,11 @@ class BrokerSurvey(_message.Message):
         lacks_log_dir: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "copy", b"copy", "position", b"position", "worker_of", b"worker_of"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of", "broker_id", b"broker_id", "checks_acls", b"checks_acls", "cluster_id", b"cluster_id", "copy", b"copy", "internal_topics", b"internal_topics", "lacks_log_dir", b"lacks_log_dir", "log_dir_id", b"log_dir_id", "logs", b"logs", "position", b"position", "worker_of", b"worker_of"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__worker_of: _TypeAlias = _typing.Literal["worker_of"]  # noqa: Y015
     _WhichOneofArgType__worker_of: _TypeAlias = _typing.Literal["_worker_of", b"_worker_of"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__worker_of) -> _WhichOneofReturnType__worker_of | None: ...
 
 Global___BrokerSurvey: _TypeAlias = BrokerSurvey  # noqa: Y015
@@ -276,12 +257,9 @@ class ControllerSurvey(_message.Message):
         damage: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["controller_id", b"controller_id", "damage", b"damage", "last_index", b"last_index", "last_term", b"last_term", "state", b"state", "term", b"term"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ControllerSurvey: _TypeAlias = ControllerSurvey  # noqa: Y015
@@ -305,12 +283,9 @@ class Survey(_message.Message):
         controllers: _abc.Iterable[Global___ControllerSurvey] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["brokers", b"brokers", "controllers", b"controllers"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Survey: _TypeAlias = Survey  # noqa: Y015

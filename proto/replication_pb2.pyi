@@ -8,7 +8,6 @@ something to say, and then waits for that partition's next position. So each par
 what is under way is bounded by the credit that the follower gives.
 """
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -96,12 +95,9 @@ class ReplicaPosition(_message.Message):
         has_lost_start: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirmed_round", b"confirmed_round", "current_leader_epoch", b"current_leader_epoch", "fetch_offset", b"fetch_offset", "has_lost_start", b"has_lost_start", "high_watermark", b"high_watermark", "is_recopying", b"is_recopying", "last_fetched_epoch", b"last_fetched_epoch", "log_start_offset", b"log_start_offset", "partition", b"partition", "remove", b"remove", "throttled", b"throttled", "topic_id", b"topic_id", "wants_log_start", b"wants_log_start"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaPosition: _TypeAlias = ReplicaPosition  # noqa: Y015
@@ -133,12 +129,9 @@ class ReplicaFetchRequest(_message.Message):
         window_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_id", b"broker_id", "credit_bytes", b"credit_bytes", "positions", b"positions", "window_bytes", b"window_bytes"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaFetchRequest: _TypeAlias = ReplicaFetchRequest  # noqa: Y015
@@ -158,12 +151,9 @@ class EpochEndOffset(_message.Message):
         end_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "epoch", b"epoch"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___EpochEndOffset: _TypeAlias = EpochEndOffset  # noqa: Y015
@@ -275,14 +265,11 @@ class ReplicaPartitionData(_message.Message):
         previous_crc: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "diverging_epoch", b"diverging_epoch", "previous_crc", b"previous_crc"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc", "answers_recopy", b"answers_recopy", "clean_below", b"clean_below", "cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "confirm_round", b"confirm_round", "diverging_epoch", b"diverging_epoch", "due_ms", b"due_ms", "error_code", b"error_code", "explained_to", b"explained_to", "fetch_offset", b"fetch_offset", "gap_end_offset", b"gap_end_offset", "has_damage", b"has_damage", "high_watermark", b"high_watermark", "is_log_start_only", b"is_log_start_only", "leader_epoch", b"leader_epoch", "log_start_offset", b"log_start_offset", "must_wait", b"must_wait", "offset_gaps", b"offset_gaps", "partition", b"partition", "previous_crc", b"previous_crc", "producers", b"producers", "records", b"records", "removable_below", b"removable_below", "removed_below", b"removed_below", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__previous_crc: _TypeAlias = _typing.Literal["previous_crc"]  # noqa: Y015
     _WhichOneofArgType__previous_crc: _TypeAlias = _typing.Literal["_previous_crc", b"_previous_crc"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__previous_crc) -> _WhichOneofReturnType__previous_crc | None: ...
 
 Global___ReplicaPartitionData: _TypeAlias = ReplicaPartitionData  # noqa: Y015
@@ -304,12 +291,9 @@ class ReplicaFetchResponse(_message.Message):
         partitions: _abc.Iterable[Global___ReplicaPartitionData] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["error_code", b"error_code", "partitions", b"partitions"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ReplicaFetchResponse: _TypeAlias = ReplicaFetchResponse  # noqa: Y015
@@ -335,12 +319,9 @@ class HighWatermarksRequest(_message.Message):
         partitions: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "topics", b"topics"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HighWatermarksRequest: _TypeAlias = HighWatermarksRequest  # noqa: Y015
@@ -360,12 +341,9 @@ class HighWatermarksResponse(_message.Message):
         high_watermarks: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["high_watermarks", b"high_watermarks"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___HighWatermarksResponse: _TypeAlias = HighWatermarksResponse  # noqa: Y015
@@ -401,12 +379,9 @@ class FetchRangeRequest(_message.Message):
         epoch: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_id", b"broker_id", "end_offset", b"end_offset", "epoch", b"epoch", "offset", b"offset", "partition", b"partition", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FetchRangeRequest: _TypeAlias = FetchRangeRequest  # noqa: Y015
@@ -457,12 +432,9 @@ class FetchRangeResponse(_message.Message):
         removed_below: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cleaned_by", b"cleaned_by", "cleaned_by_epoch", b"cleaned_by_epoch", "cleaned_to", b"cleaned_to", "epoch_end_offset", b"epoch_end_offset", "error_code", b"error_code", "is_intact", b"is_intact", "next_offset", b"next_offset", "offset_gaps", b"offset_gaps", "records", b"records", "removed_below", b"removed_below"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___FetchRangeResponse: _TypeAlias = FetchRangeResponse  # noqa: Y015

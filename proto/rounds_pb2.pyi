@@ -3,7 +3,6 @@
 isort:skip_file
 Rounds: the states from which `klamm restore` brings back a cluster. broker/tiering/restore_points.py explains them."""
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -43,12 +42,9 @@ class Round(_message.Message):
             value: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     NUMBER_FIELD_NUMBER: _builtins.int
@@ -94,12 +90,9 @@ class Round(_message.Message):
         whole_time_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["held_back", b"held_back", "number", b"number", "partitions", b"partitions", "records", b"records", "tails", b"tails", "time_ms", b"time_ms", "topic_defaults", b"topic_defaults", "whole_time_ms", b"whole_time_ms"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Round: _TypeAlias = Round  # noqa: Y015
@@ -125,12 +118,9 @@ class TiedPartitions(_message.Message):
         reason: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names", "reason", b"reason"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TiedPartitions: _TypeAlias = TiedPartitions  # noqa: Y015
@@ -176,12 +166,9 @@ class RoundPartition(_message.Message):
         held_since_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["end_offset", b"end_offset", "first_round", b"first_round", "held_since_ms", b"held_since_ms", "is_left_out", b"is_left_out", "last_leader_epoch", b"last_leader_epoch", "partition", b"partition", "start_offset", b"start_offset", "tails_offset", b"tails_offset", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundPartition: _TypeAlias = RoundPartition  # noqa: Y015
@@ -205,12 +192,9 @@ class RoundTail(_message.Message):
         crc: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["crc", b"crc", "key", b"key", "round", b"round"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundTail: _TypeAlias = RoundTail  # noqa: Y015
@@ -246,12 +230,9 @@ class Tail(_message.Message):
             records: _builtins.bytes = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "end_offset", b"end_offset", "partition", b"partition", "records", b"records", "topic_id", b"topic_id"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     PIECES_FIELD_NUMBER: _builtins.int
@@ -263,12 +244,9 @@ class Tail(_message.Message):
         pieces: _abc.Iterable[Global___Tail.Piece] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["pieces", b"pieces"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Tail: _TypeAlias = Tail  # noqa: Y015
@@ -344,12 +322,9 @@ class RoundRequest(_message.Message):
             name: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _typing.Literal["before", b"before"]  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["before", b"before", "is_tiered", b"is_tiered", "name", b"name", "objects_end", b"objects_end", "objects_epoch", b"objects_epoch", "objects_start", b"objects_start"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     STEP_FIELD_NUMBER: _builtins.int
@@ -380,12 +355,9 @@ class RoundRequest(_message.Message):
         may_hold_back: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cut_id", b"cut_id", "hold_ms", b"hold_ms", "may_hold_back", b"may_hold_back", "round", b"round", "step", b"step", "tasks", b"tasks"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundRequest: _TypeAlias = RoundRequest  # noqa: Y015
@@ -445,12 +417,9 @@ class RoundResponse(_message.Message):
         groups: _abc.Iterable[_cuts_pb2.CutGroup] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "damage", b"damage", "groups", b"groups", "logs", b"logs", "obstacles", b"obstacles", "offsets_sum", b"offsets_sum", "partitions", b"partitions", "progress", b"progress", "tails", b"tails"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RoundResponse: _TypeAlias = RoundResponse  # noqa: Y015
@@ -476,12 +445,9 @@ class QueueProgress(_message.Message):
         stored_in: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "stored_in", b"stored_in", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___QueueProgress: _TypeAlias = QueueProgress  # noqa: Y015
@@ -507,12 +473,9 @@ class RestorePlan(_message.Message):
             value: _builtins.str = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
@@ -530,12 +493,9 @@ class RestorePlan(_message.Message):
             value: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
@@ -553,12 +513,9 @@ class RestorePlan(_message.Message):
             value: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-        @override
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
         _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
-        @override
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-        @override
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     ROUND_FIELD_NUMBER: _builtins.int
@@ -602,12 +559,9 @@ class RestorePlan(_message.Message):
         earlier_ancestors: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["round", b"round"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "earlier_ancestors", b"earlier_ancestors", "newest_number", b"newest_number", "old_cluster_id", b"old_cluster_id", "racks", b"racks", "restored_ms", b"restored_ms", "round", b"round", "workers", b"workers"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RestorePlan: _TypeAlias = RestorePlan  # noqa: Y015

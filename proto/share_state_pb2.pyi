@@ -5,7 +5,6 @@ Share groups between brokers (KIP-932): the leaders of partitions keep their sta
 coordinator asks them where the group begins and how far it is. The service Forwarding carries these messages.
 """
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -101,12 +100,9 @@ class ShareStateRequest(_message.Message):
         partitions: _abc.Iterable[Global___SharePartitionRequest] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["group_id", b"group_id", "kind", b"kind", "partitions", b"partitions"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ShareStateRequest: _TypeAlias = ShareStateRequest  # noqa: Y015
@@ -151,12 +147,9 @@ class SharePartitionRequest(_message.Message):
         base_sequence: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["base_sequence", b"base_sequence", "leader_epoch", b"leader_epoch", "partition", b"partition", "read_committed", b"read_committed", "sequence", b"sequence", "snapshot", b"snapshot", "state_epoch", b"state_epoch", "timestamp", b"timestamp", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SharePartitionRequest: _TypeAlias = SharePartitionRequest  # noqa: Y015
@@ -186,12 +179,9 @@ class ShareStateResponse(_message.Message):
         shards: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["partitions", b"partitions", "problem", b"problem", "shards", b"shards"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ShareStateResponse: _TypeAlias = ShareStateResponse  # noqa: Y015
@@ -233,14 +223,11 @@ class SharePartitionResponse(_message.Message):
         group_id: _builtins.str | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "group_id", b"group_id", "progress", b"progress"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "error_code", b"error_code", "group_id", b"group_id", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_id: _TypeAlias = _typing.Literal["group_id"]  # noqa: Y015
     _WhichOneofArgType__group_id: _TypeAlias = _typing.Literal["_group_id", b"_group_id"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__group_id) -> _WhichOneofReturnType__group_id | None: ...
 
 Global___SharePartitionResponse: _TypeAlias = SharePartitionResponse  # noqa: Y015

@@ -5,7 +5,6 @@ Transactions between brokers (KIP-98, KIP-890): leaders ask a transaction's coor
 it, and the coordinator tells leaders how it ended. The messages are sent over the stream of forwarding.proto.
 """
 
-from typing import override
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -50,12 +49,9 @@ class AddedPartitions(_message.Message):
         partitions: _abc.Iterable[Global___MarkedPartition] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["coordinator_epoch", b"coordinator_epoch", "decision", b"decision", "partitions", b"partitions", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AddedPartitions: _TypeAlias = AddedPartitions  # noqa: Y015
@@ -98,14 +94,11 @@ class CheckPartitionsRequest(_message.Message):
         coordinator_epoch: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_coordinator_epoch", b"_coordinator_epoch", "coordinator_epoch", b"coordinator_epoch"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_coordinator_epoch", b"_coordinator_epoch", "adds", b"adds", "coordinator_epoch", b"coordinator_epoch", "partitions", b"partitions", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "topic_ids", b"topic_ids", "transactional_id", b"transactional_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__coordinator_epoch: _TypeAlias = _typing.Literal["coordinator_epoch"]  # noqa: Y015
     _WhichOneofArgType__coordinator_epoch: _TypeAlias = _typing.Literal["_coordinator_epoch", b"_coordinator_epoch"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__coordinator_epoch) -> _WhichOneofReturnType__coordinator_epoch | None: ...
 
 Global___CheckPartitionsRequest: _TypeAlias = CheckPartitionsRequest  # noqa: Y015
@@ -133,14 +126,11 @@ class MarkedPartition(_message.Message):
         leader_epoch: _builtins.int | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch"]  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch", "leader_epoch", b"leader_epoch", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__leader_epoch: _TypeAlias = _typing.Literal["leader_epoch"]  # noqa: Y015
     _WhichOneofArgType__leader_epoch: _TypeAlias = _typing.Literal["_leader_epoch", b"_leader_epoch"]  # noqa: Y015
-    @override
     def WhichOneof(self, oneof_group: _WhichOneofArgType__leader_epoch) -> _WhichOneofReturnType__leader_epoch | None: ...
 
 Global___MarkedPartition: _TypeAlias = MarkedPartition  # noqa: Y015
@@ -183,12 +173,9 @@ class TransactionEnd(_message.Message):
         decision: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["commits", b"commits", "coordinator_epoch", b"coordinator_epoch", "decision", b"decision", "partitions", b"partitions", "producer_epoch", b"producer_epoch", "producer_id", b"producer_id", "transaction_version", b"transaction_version"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TransactionEnd: _TypeAlias = TransactionEnd  # noqa: Y015
@@ -206,12 +193,9 @@ class WriteMarkersRequest(_message.Message):
         transactions: _abc.Iterable[Global___TransactionEnd] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    @override
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
     _ClearFieldArgType: _TypeAlias = _typing.Literal["transactions", b"transactions"]  # noqa: Y015
-    @override
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    @override
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___WriteMarkersRequest: _TypeAlias = WriteMarkersRequest  # noqa: Y015
