@@ -85,15 +85,18 @@ class CodecRecord(ConsumerRecord):
     )
     __init__ = object.__init__
     _decoded: codec.DecodedRecord
-    checksum = None
-    serialized_header_size = -1
-    timestamp = property(attrgetter("_decoded.timestamp"))
+    # The base class declares these as final only to tell programs not to assign them.
+    checksum = None  # type: ignore[misc]
+    serialized_header_size = -1  # type: ignore[misc]
+    timestamp = property(attrgetter("_decoded.timestamp"))  # type: ignore[misc]
 
-    @property
+    @property  # type: ignore[misc]
+    @override
     def serialized_key_size(self) -> int:
         return -1 if (key := self._decoded.key) is None else len(key)
 
-    @property
+    @property  # type: ignore[misc]
+    @override
     def serialized_value_size(self) -> int:
         return -1 if (value := self._decoded.value) is None else len(value)
 
