@@ -47,6 +47,7 @@ class ProducerBatch:
         "producer_id",
         "record_count",
         "round_ends_ms",
+        "round_sent_by_ms",
         "serial",
         "size_bytes",
         "span",
@@ -61,6 +62,7 @@ class ProducerBatch:
         self.span = 0  # room for the serials of its parts, see PartitionQueue.replace
         self.created_ms = created_ms
         self.round_ends_ms = 0  # until when it may wait for responses, see `rounds.py`
+        self.round_sent_by_ms = 0  # it waits for no request that was sent later
         self.record_count = 0
         self.size_bytes = 0  # the size of the records before compression
         self.data: bytearray | None = None

@@ -219,3 +219,22 @@ def test_a_round_does_not_wait_for_a_broker_that_was_slow() -> None:
         cluster.brokers[0].resume()
 
     run(body, brokers=2, partitions=2)
+
+
+@pytest.mark.usefixtures("endless_rounds")
+def test_a_round_does_not_wait_for_requests_that_were_sent_after_it_began() -> None:
+    async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
+        await producer.send_and_wait("orders", b"connects", partition=2)
+        waiting = await begin_round(cluster, producer)
+        await asyncio.sleep(0.002)  # the clock counts whole milliseconds
+        busy = cluster.brokers[2]
+        busy.pause()
+        await producer.send("orders", b"later", partition=2)
+        await until(lambda: busy.waiting > 0)
+        cluster.brokers[0].resume()
+        try:
+            await until(waiting.succeeded)
+        finally:
+            busy.resume()
+
+    run(body, brokers=3, partitions=3)
