@@ -1,5 +1,6 @@
 """Turns batches into `ConsumerRecord`s, with aiokafka's codec."""
 
+import sys
 from itertools import dropwhile, islice
 from operator import attrgetter
 from typing import Any, Final, override
@@ -49,7 +50,7 @@ class CodecReader:
         records = batch.records
         if batch.header.base_offset < first:
             records = dropwhile(lambda decoded: decoded.offset < first, records)
-        for decoded in islice(records, records_max - len(taken)):
+        for decoded in islice(records, min(records_max - len(taken), sys.maxsize)):
             record: Any = CodecRecord()
             record.topic = topic
             record.partition = partition

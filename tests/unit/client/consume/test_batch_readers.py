@@ -39,6 +39,13 @@ def test_a_poll_ends_when_it_has_enough_bytes() -> None:
     assert [len(position.take(9, CodecReader(1), check_crc=True)) for _ in range(3)] == [2, 2, 0]
 
 
+def test_a_poll_can_ask_for_any_number_of_records() -> None:
+    position = PartitionPosition(TopicPartition("orders", 0), reset=None)
+    position.seek(0)
+    position.add(batch(record(0) + record(1), 2))
+    assert len(position.take(2**64, CodecReader(), check_crc=True)) == 2
+
+
 def fetched(attributes: int = 0) -> list[ConsumerRecord]:
     records = record(0, time=5, headers=[(b"trace", b"a1"), (b"none", None)]) + record(1, key=None, value=None)
     return read(CodecReader(), batch(records, 2, now_ms=1000, newest=9, attributes=attributes))[0]
