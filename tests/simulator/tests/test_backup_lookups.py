@@ -65,3 +65,27 @@ def test_records_that_are_deleted_during_a_long_copy_of_another_topic_are_no_gap
         assert (copied.records, copied.gaps, copied.skipped) == (5, {}, [])
 
     run(tmp_path, test)
+
+
+def test_a_topic_that_is_created_again_after_a_shared_lookup_is_not_copied(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    repair = topic_copier.repair
+
+    async def test(me: Operator) -> None:
+        async def create_again(archive: Any, known: Any, *more: Any) -> Any:
+            if known.name == "a":
+                await me.admin.delete_topics(["c"])
+                await me.admin.create_topics([NewTopic("c", 1, 1)])
+                async with AsyncProducer(**me.settings) as producer:
+                    for _ in range(2):
+                        await producer.send_and_wait("c", b"of another topic")
+            return await repair(archive, known, *more)
+
+        await fill_topics(me)
+        monkeypatch.setattr(topic_copier, "repair", create_again)
+        monkeypatch.setattr("klamm.operations.archive.start_offsets.FRESH_S", 3600)
+        copied = await back_up(tmp_path, **me.settings)
+        assert (copied.records, copied.skipped) == (4, [])
+
+    run(tmp_path, test)
