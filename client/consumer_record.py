@@ -73,7 +73,7 @@ class ConsumerRecord(Generic[V_co, K_co]):
         self.timestamp_type: Final = timestamp_type
         self.key: Final = key
         self.value: Final = value
-        self.headers: Final = [] if headers is None else headers
+        self.headers: Final[list[tuple[str, bytes | None]]] = [] if headers is None else headers
         self.checksum: Final = checksum
         self.serialized_key_size: Final = serialized_key_size
         self.serialized_value_size: Final = serialized_value_size
