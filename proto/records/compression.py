@@ -28,7 +28,7 @@ _GZIP_MEMBERS_MAX: Final = 64
 """The most members in a gzip stream. Clients write one. Each member costs a copy of the remaining bytes, so a megabyte
 of empty ones would take seconds."""
 _ZSTD_FRAMES_MAX: Final = 1024
-"""The same for the frames of zstd."""
+"""The most frames of zstd in a batch. Clients write one, and each needs a new decompressor."""
 _LZ4: Final = 3
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_INDEPENDENT_BLOCKS: Final = 0x20
@@ -234,22 +234,34 @@ def _zstd_pieces(data: bytes, size_bytes_max: int) -> Iterator[bytes]:
     from compression.zstd import ZstdDecompressor, ZstdError
 
     piece_bytes = min(_PIECE_BYTES, size_bytes_max + 1)
-    frame_count = 0
-    while data:
-        frame_count += 1
-        if frame_count > _ZSTD_FRAMES_MAX:
-            raise CorruptRecordError(f"the records are more than {_ZSTD_FRAMES_MAX} zstd frames")
-        frame = ZstdDecompressor()
-        while not frame.eof:
+    for frame in _zstd_frames(memoryview(data)):
+        decompressor = ZstdDecompressor()
+        unread = frame
+        while not decompressor.eof:
             try:
-                piece = frame.decompress(data, piece_bytes)
+                piece = decompressor.decompress(unread, piece_bytes)
             except ZstdError as error:
                 raise CorruptRecordError(f"the records are not zstd: {error}") from error
-            if not piece and not frame.eof:
+            if not piece and not decompressor.eof:
                 raise CorruptRecordError("the zstd frame of the records ends early")
             yield piece
-            data = b""  # the decompressor keeps the rest
-        data = frame.unused_data
+            unread = frame[:0]  # the decompressor keeps the rest
+
+
+def _zstd_frames(data: memoryview) -> Iterator[memoryview]:
+    """Yields at least one frame. A decompressor gets only its own, because it would copy all that follows."""
+    from compression.zstd import ZstdError, get_frame_size
+
+    for _ in range(_ZSTD_FRAMES_MAX):
+        try:
+            size_bytes = get_frame_size(data)
+        except ZstdError as error:
+            raise CorruptRecordError("the records are not zstd, or their last frame ends early") from error
+        yield data[:size_bytes]
+        data = data[size_bytes:]
+        if not data:
+            return
+    raise CorruptRecordError(f"the records are more than {_ZSTD_FRAMES_MAX} zstd frames")
 
 
 def _unlz4_with_cramjam(data: bytes, size_bytes_max: int) -> bytes:

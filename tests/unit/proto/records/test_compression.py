@@ -136,3 +136,22 @@ def test_zstd_may_have_several_frames_but_not_thousands():
     assert decompress(zstd.compress(b"one") + zstd.compress(b"") + zstd.compress(b"two"), 4, 6) == b"onetwo"
     with pytest.raises(CorruptRecordError, match="more than 1024 zstd frames"):
         decompress(zstd.compress(b"") * 1025, 4, 6)
+
+
+def test_a_zstd_frame_costs_no_copy_of_the_frames_after_it() -> None:
+    """With such copies, a thousand small frames before a large one would take seconds."""
+    padding = bytes(4_000_000)
+    skippable = b"\x50\x2a\x4d\x18" + len(padding).to_bytes(4, "little") + padding
+    data = zstd.compress(b"one") + zstd.compress(b"two") + skippable
+    tracemalloc.start()
+    try:
+        assert decompress(data, 4, 6) == b"onetwo"
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < len(padding) / 10
+
+
+def test_zstd_needs_at_least_one_frame() -> None:
+    with pytest.raises(CorruptRecordError, match="not zstd"):
+        decompress(b"", 4, 6)
