@@ -19,6 +19,8 @@ Example:
         assert [record.json for record in invoices.records()] == [{"id": 1}]
 """
 
+from __future__ import annotations  # noqa: TID251 - pytest before 8.4.2 would miss the types that are imported late
+
 import contextlib
 import os
 from collections.abc import Generator, Iterator, Mapping
