@@ -1,1 +1,1 @@
-"""The `klamm` command."""
+"""The `klamm` command: it reads arguments, calls the SDK or an operation, and prints the result."""

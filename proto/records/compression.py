@@ -11,6 +11,7 @@ import sys
 import zlib
 from collections.abc import Iterator
 from functools import cache
+from itertools import islice
 from types import ModuleType
 from typing import Final
 
@@ -28,7 +29,8 @@ _GZIP_MEMBERS_MAX: Final = 64
 """The most members in a gzip stream. Clients write one. Each member costs a copy of the remaining bytes, so a megabyte
 of empty ones would take seconds."""
 _ZSTD_FRAMES_MAX: Final = 1024
-"""The most frames of zstd in a batch. Clients write one, and each needs a new decompressor."""
+"""The most frames of zstd in a produced batch. Clients write one, and each needs a new decompressor."""
+_ZSTD: Final = 4
 _LZ4: Final = 3
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_INDEPENDENT_BLOCKS: Final = 0x20
@@ -74,6 +76,10 @@ def produced_records_of(batch: bytes, header: RecordBatchHeader, size_bytes_max:
     if header.compression == _LZ4:
         _check_lz4_frame(batch[HEADER_SIZE : HEADER_SIZE + 6])
     try:
+        if header.compression == _ZSTD and header.record_count:
+            frames = _zstd_frames(memoryview(batch)[HEADER_SIZE : header.size_bytes])
+            if any(islice(frames, _ZSTD_FRAMES_MAX, None)):
+                raise InvalidRecordError(f"the records are more than {_ZSTD_FRAMES_MAX} zstd frames")
         return records_of(batch, header, size_bytes_max)
     except CorruptRecordError as error:
         raise InvalidRecordError(str(error)) from error
@@ -252,7 +258,7 @@ def _zstd_frames(data: memoryview) -> Iterator[memoryview]:
     """Yields at least one frame. A decompressor gets only its own, because it would copy all that follows."""
     from compression.zstd import ZstdError, get_frame_size
 
-    for _ in range(_ZSTD_FRAMES_MAX):
+    while True:
         try:
             size_bytes = get_frame_size(data)
         except ZstdError as error:
@@ -261,7 +267,6 @@ def _zstd_frames(data: memoryview) -> Iterator[memoryview]:
         data = data[size_bytes:]
         if not data:
             return
-    raise CorruptRecordError(f"the records are more than {_ZSTD_FRAMES_MAX} zstd frames")
 
 
 def _unlz4_with_cramjam(data: bytes, size_bytes_max: int) -> bytes:

@@ -132,10 +132,12 @@ def test_records_of_a_batch() -> None:
     assert records_of(packed, parse_header(packed)) == records_of(plain, parse_header(plain)) == plain[61:]
 
 
-def test_zstd_may_have_several_frames_but_not_thousands():
+def test_thousands_of_zstd_frames_are_read_from_a_log_but_refused_from_a_producer():
     assert decompress(zstd.compress(b"one") + zstd.compress(b"") + zstd.compress(b"two"), 4, 6) == b"onetwo"
-    with pytest.raises(CorruptRecordError, match="more than 1024 zstd frames"):
-        decompress(zstd.compress(b"") * 1025, 4, 6)
+    stored = batch(zstd.compress(b"") * 1024 + zstd.compress(GOOD), 1, attributes=4)
+    assert records_of(stored, parse_header(stored)) == GOOD
+    with pytest.raises(InvalidRecordError, match="more than 1024 zstd frames"):
+        produced_records_of(stored, parse_header(stored))
 
 
 def test_a_zstd_frame_costs_no_copy_of_the_frames_after_it() -> None:
