@@ -108,7 +108,8 @@ def test_a_range_of_time_has_its_late_record(open_messages):
 def test_the_search_finds_what_is_there_or_says_that_it_did_not_look(open_messages):
     page = open_messages("people")
     assert len(search(page, text="MÜLLER")) == 2
-    assert search(page, "oldest", key="ann") == [PEOPLE[0][1].decode(), "deleted (tombstone)"]
+    readable = '{"name": "Müller", "city": "東京", "card": "4111"}'  # the record has these letters as escapes
+    assert search(page, "oldest", key="ann") == [readable, "deleted (tombstone)"]
     assert len(search(page, filter="city = '東京'")) == 1
     expect(page.locator("#unsearched")).to_contain_text("1 record could not be searched")
     assert search(page, filter="amount = 90071992547409.93") == [PEOPLE[1][1].decode()]
