@@ -76,7 +76,12 @@ def _deleting(config: BrokerConfig) -> dict[str, str]:
 
 def _data_entries(config: BrokerConfig) -> dict[str, str]:
     values = values_of(config)
-    names = ("log.cleaner.enable", "group.share.delivery.count.limit", "group.share.max.delivery.count.limit")
+    names = (
+        "log.cleaner.enable",
+        "log.cleaner.tombstone.hold.ms",  # only compared, because older controllers refuse a new deleting setting
+        "group.share.delivery.count.limit",
+        "group.share.max.delivery.count.limit",
+    )
     entries = {DATA + name: text_of(values[name]) for name in names}
     entries[DATA + _TIMESTAMP_TYPE] = _topic_default(config, _TIMESTAMP_TYPE)
     return entries

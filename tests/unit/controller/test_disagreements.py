@@ -182,7 +182,13 @@ def test_the_default_of_the_cluster_and_the_topic_override_all_files() -> None:
 
 
 @pytest.mark.parametrize(
-    "lines", [{"log.cleaner.enable": "false"}, {"min.insync.replicas": "1"}, {"delete.topic.enable": "false"}]
+    "lines",
+    [
+        {"log.cleaner.enable": "false"},
+        {"log.cleaner.tombstone.hold.ms": "0"},
+        {"min.insync.replicas": "1"},
+        {"delete.topic.enable": "false"},
+    ],
 )
 def test_other_settings_that_can_cost_data_are_named(lines: dict[str, str]) -> None:
     assert Cluster({}, {}, lines).named(RETENTION, *lines) == [1, 2, 3]
@@ -243,6 +249,7 @@ def test_a_standby_controller_names_only_itself() -> None:
 COMPARED_ONLY = {
     "delete.topic.enable",
     "log.cleaner.enable",
+    "log.cleaner.tombstone.hold.ms",
     "unclean.leader.election.enable",
     "unclean.recovery.grace.ms",
     "unclean.recovery.timeout.ms",
