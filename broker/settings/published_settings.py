@@ -27,6 +27,7 @@ from ...node.settings.setting import values_of
 from ...transport.node_identity import NodeRole
 from ..listener_warnings import requires_login
 from ..listeners import LISTENER_PREFIX, ListenerConfig, ListenerSecurity
+from ..log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from .config import BrokerConfig
 
 _MINUTE_MS: Final = 60_000
@@ -76,12 +77,10 @@ def _deleting(config: BrokerConfig) -> dict[str, str]:
 
 def _data_entries(config: BrokerConfig) -> dict[str, str]:
     values = values_of(config)
-    names = (
-        "log.cleaner.enable",
-        "log.cleaner.tombstone.hold.ms",  # only compared, because older controllers refuse a new deleting setting
-        "group.share.delivery.count.limit",
-        "group.share.max.delivery.count.limit",
-    )
+    names = ["log.cleaner.enable", "group.share.delivery.count.limit", "group.share.max.delivery.count.limit"]
+    # Older controllers would refuse this as a deleting setting. Older brokers lack it, so its default is left out.
+    if config.log_cleaner.tombstone_hold_ms != LogCleanerConfig().tombstone_hold_ms:
+        names.append("log.cleaner.tombstone.hold.ms")
     entries = {DATA + name: text_of(values[name]) for name in names}
     entries[DATA + _TIMESTAMP_TYPE] = _topic_default(config, _TIMESTAMP_TYPE)
     return entries
