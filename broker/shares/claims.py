@@ -97,8 +97,10 @@ class Claims:
 
         A record that was deleted does not count.
         """
-        entries = self._partition.log.epoch_cache.between(claim.offset, last_offset + 1)
-        return any(entry.epoch != claim.batch_epoch for entry in entries)
+        log = self._partition.log
+        first_kept = min(max(claim.offset, log.log_start_offset), last_offset)
+        ends = {claim.offset, first_kept, last_offset}  # epochs only grow, so those between need no check
+        return any(log.epoch_for_offset(offset) not in (None, claim.batch_epoch) for offset in ends)
 
     def _is_in_log(self, claim: Claim) -> bool:
         """Returns True if the log has the claimed record, and no unclean election has replaced it with another one."""
