@@ -243,9 +243,9 @@ def test_topics_with_equal_settings_are_described_once(monkeypatch: pytest.Monke
     described = []
     describe = ConfigDescriber.describe
 
-    def noting(describer: ConfigDescriber, image: Any, kind: int, name: str, keys: Any) -> Any:
+    def noting(describer: ConfigDescriber, image: Any, kind: int, name: str, *options: Any) -> Any:
         described.append(name)
-        return describe(describer, image, kind, name, keys)
+        return describe(describer, image, kind, name, *options)
 
     monkeypatch.setattr(ConfigDescriber, "describe", noting)
     assert list(handlers.ask("describe_configs", resources=wanted).results) == alone
