@@ -13,7 +13,9 @@ CHOSEN = "seed_run or poison or second_member or commit_fails or is_refused or m
 
 
 def test_each_task_takes_less_than_ten_lines() -> None:
-    tests = [each for each in ast.parse(TASKS.read_text()).body if getattr(each, "name", "").startswith("test_")]
+    body = ast.parse(TASKS.read_text()).body
+    functions = [node for node in body if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    tests = [function for function in functions if function.name.startswith("test_")]
     assert len(tests) > 10
     assert [each.name for each in tests if each.end_lineno - each.lineno + 1 >= 10] == []
 
