@@ -139,10 +139,12 @@ def repeated_methods(path: str) -> list[str]:
     """Returns the methods of an async class of which there is nothing to say that its blocking twin does not say."""
     if not (twin := _blocking_twin(path)):
         return []
-    own, other = pkgutil.resolve_name(path), pkgutil.resolve_name(twin)
+    own = pkgutil.resolve_name(path)
+    other = pkgutil.resolve_name(twin)
 
     def is_repeated(name: str) -> bool:
-        method, blocking = getattr(own, name), getattr(other, name, None)
+        method = getattr(own, name)
+        blocking = getattr(other, name, None)
         pointer = f", like `{other.__name__}.{name}`."
         return (
             inspect.isfunction(method)

@@ -182,7 +182,8 @@ def example_of_command(context: Any) -> str:
 def _command_page(top: Any) -> Iterator[str]:
     contexts = list(all_commands(top))
     for context in contexts:
-        command, path = context.command, context.command_path
+        command = context.command
+        path = context.command_path
         yield f"{'#' * (len(path.split()) - 1)} {path}\n"
         for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
             is_verbatim = paragraph.startswith(("\b", "  "))
@@ -257,7 +258,8 @@ def _conditions(parameter: Any) -> Iterator[str]:
         and isinstance(default, str | int | float | Path)
     ):
         yield f"Default: `{default}`."
-    lowest, highest = parameter.min, parameter.max
+    lowest = parameter.min
+    highest = parameter.max
     if lowest is not None:
         yield f"At least {lowest}." if highest is None else f"From {lowest} to {highest}."
     elif highest is not None:
