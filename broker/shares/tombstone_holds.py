@@ -1,4 +1,4 @@
-"""Keeps tombstones until the consumer groups of their partition have read them (rule 41).
+"""Keeps tombstones until the groups of their partition have read them (rule 41).
 
 A compaction asks when it meets a tombstone whose time is over. Each replica asks for itself, and keeps no answer.
 If a coordinator does not answer, all tombstones stay until the next compaction.

@@ -1,9 +1,9 @@
-"""Tells the replicas of compacted partitions how far this broker's consumer groups have read.
+"""Tells the replicas of compacted partitions how far this broker's groups have read.
 
 Compaction removes tombstones on this answer (`shares/tombstone_holds.py`).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from ....node.process.time_slice import TimeSlice
 from ....proto.errors import ErrorCode
@@ -11,7 +11,8 @@ from ....proto.identifiers import TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse, ShareStateResponse
 from ...shares.state_requests import partition_of
 from ..shard import BOOKMARK_PREFIXES, GroupShard
-from .unfinished_jobs import confirmed_shards
+from .group import ShareGroup
+from .unfinished_jobs import confirmed_shards, start_of
 
 
 async def slowest_groups(shards: Iterable[GroupShard], asked: Sequence[SharePartitionRequest]) -> ShareStateResponse:
@@ -25,16 +26,24 @@ async def _slowest(shards: Sequence[GroupShard], partition: TopicIdPartition, si
     slowest = SharePartitionResponse()
     time_slice = TimeSlice()
     for shard in shards:
-        shard.settle_offsets()
-        for group_id, name in shard.offsets.groups_in(partition):
+        for group_id, offset in _offsets(shard, partition, since_ms):
+            if offset >= 0 and not (slowest.HasField("group_id") and offset >= slowest.start_offset):
+                slowest = SharePartitionResponse(group_id=group_id, start_offset=offset)
             await time_slice.pause()
-            offsets = shard.offsets.committed(group_id)
-            value = offsets.get(name)
-            if value is None or value.topic_id != partition.topic_id or group_id.startswith(BOOKMARK_PREFIXES):
-                continue
-            if value.offset < 0 or (slowest.HasField("group_id") and value.offset >= slowest.start_offset):
-                continue
-            # A commit for any partition counts, because some clients commit only offsets that have changed.
-            if any(commit.commit_timestamp_ms >= since_ms for commit in offsets.values()):
-                slowest = SharePartitionResponse(group_id=group_id, start_offset=value.offset)
     return slowest
+
+
+def _offsets(shard: GroupShard, partition: TopicIdPartition, since_ms: int) -> Iterator[tuple[str, int]]:
+    """Yields groups with their offsets, or with -1 if they do not count, so that the caller can pause after each."""
+    shard.settle_offsets()
+    for group_id, name in shard.offsets.groups_in(partition):
+        offsets = shard.offsets.committed(group_id)
+        value = offsets.get(name)
+        if value is not None and value.topic_id == partition.topic_id and not group_id.startswith(BOOKMARK_PREFIXES):
+            # A commit for any partition counts, because some clients commit only offsets that have changed.
+            is_recent = any(commit.commit_timestamp_ms >= since_ms for commit in offsets.values())
+            yield group_id, value.offset if is_recent else -1
+    for entry in tuple(shard.share_groups.values()):
+        if isinstance(group := entry.machine, ShareGroup) and partition in group.stored.partitions:
+            is_recent = group.stored.changed_ms >= since_ms
+            yield group.group_id, start_of(shard, group, partition).start_offset if is_recent else -1

@@ -53,7 +53,7 @@ def append(
         shard.queue.now(
             Write(
                 records,
-                partial(stored.apply, piece),
+                partial(stored.apply, piece, shard.clock.wall_ms()),
                 partial(done, number == len(pieces)),
                 None,
                 account,

@@ -61,6 +61,7 @@ class StoredPartitions:
         self.group_id = group_id
         self.partitions: dict[TopicIdPartition, StoredPartition] = {}
         self.end_offset = 0  # of the last batch that changed them in this coordinator's epoch
+        self.changed_ms = 0  # the wall clock's time of the last change; for tombstones, it counts as the last commit
         self._topic_ids: frozenset[TopicId] | None = None
 
     def topic_ids(self) -> frozenset[TopicId]:
@@ -69,9 +70,10 @@ class StoredPartitions:
             self._topic_ids = frozenset(partition.topic_id for partition in self.partitions)
         return self._topic_ids
 
-    def apply(self, changes: Changes, end_offset: int) -> None:
+    def apply(self, changes: Changes, now_ms: int, end_offset: int) -> None:
         """Applies changes whose records are in the log."""
         self.end_offset = end_offset
+        self.changed_ms = now_ms
         for partition, stored in changes.items():
             count = len(self.partitions)
             if stored is None:
@@ -224,6 +226,7 @@ class StoredReplay:
         """Begins a replay. `name` is that of the partition of __consumer_offsets, for log lines."""
         self._name = name
         self._values: dict[bytes, bytes] = {}
+        self._written_ms: dict[bytes, int] = {}
 
     def replay(self, record: LogRecord) -> bool:
         """Takes up a record. Returns False if it is of another kind, or has an unknown version."""
@@ -231,8 +234,10 @@ class StoredReplay:
             return False
         if record.value is None:
             self._values.pop(record.key, None)
+            self._written_ms.pop(record.key, None)
         elif is_known_stored_value(record.value):
             self._values[record.key] = record.value
+            self._written_ms[record.key] = record.written_ms
         else:
             return False
         return True
@@ -248,6 +253,7 @@ class StoredReplay:
         """Returns the attribute `stored` of one group, from its keys."""
         stored = StoredPartitions(group_id)
         for key in keys:
+            stored.changed_ms = max(stored.changed_ms, self._written_ms[key])
             try:
                 if (name := parse_stored_key(key)) is not None:
                     stored.partitions[name[1]] = self._with_updates(key, parse_stored_value(self._values[key]))

@@ -32,7 +32,7 @@ async def unfinished_jobs(shards: Iterable[GroupShard], partitions: Sequence[Top
                 subscribed = map(shard.topic_id_of, group.subscribed_topics())
                 topic_ids = group.stored.topic_ids().union(filter(None, subscribed))
                 for partition in (partition for topic_id in topic_ids for partition in by_topic.get(topic_id, ())):
-                    start = _start_of(shard, group, partition)
+                    start = start_of(shard, group, partition)
                     epochs = start.leader_epoch, start.log_epoch
                     lowest = starts[partition]
                     lowest[epochs] = min(start.start_offset, lowest.get(epochs, start.start_offset))
@@ -41,7 +41,7 @@ async def unfinished_jobs(shards: Iterable[GroupShard], partitions: Sequence[Top
     return ShareStateResponse(partitions=responses, shards=await confirmed_shards(serving))
 
 
-def _start_of(shard: GroupShard, group: ShareGroup, partition: TopicIdPartition) -> Snapshot:
+def start_of(shard: GroupShard, group: ShareGroup, partition: TopicIdPartition) -> Snapshot:
     """Returns the stored state, or offset 0 if the start is open or may still move back.
 
     A partition that was added while the group had no members has no state yet.

@@ -61,3 +61,33 @@ def test_a_group_that_has_not_committed_for_long_holds_nothing() -> None:
                 return all(record.key != b"ann" for record in read("customers", **servers))
 
             wait_for(is_gone)
+
+
+def test_a_queue_holds_the_tombstones_that_it_has_not_finished_also_after_a_restart() -> None:
+    with LocalCluster(1, 1, combined=True, spare=False, settings=SETTINGS) as cluster:
+        servers = {"bootstrap_servers": cluster.bootstrap_servers}
+        with Admin(**servers) as admin, Producer(**servers) as producer:
+
+            def deleted_keys() -> list[bytes]:
+                producer.send("customers", b"x", key=b"other").get(WAIT_S)
+                return [record.key for record in read("customers", **servers) if record.value is None]
+
+            admin.create_topics([NewTopic("customers", 1, 1, topic_configs=SHORT)])
+            admin.alter_share_group_offsets("mailer", {("customers", 0): 0})
+            for key in (b"ann", b"bob", b"eve"):
+                producer.send("customers", None, key=key).get(WAIT_S)
+            admin.alter_share_group_offsets("mailer", {("customers", 0): 1})
+            wait_for(lambda: deleted_keys() == [b"bob", b"eve"])
+            cluster.kill(1)
+            cluster.start_node(1)
+            admin.alter_share_group_offsets("other", {("customers", 0): 3})
+            wait_for(
+                lambda: (
+                    deleted_keys()
+                    and "mailer" in run_klamm("status", "--bootstrap-servers", cluster.bootstrap_servers).stdout
+                )
+            )
+            assert deleted_keys() == [b"bob", b"eve"]
+            deleted = run_klamm("groups", "delete", "mailer", "--yes", "--bootstrap-servers", cluster.bootstrap_servers)
+            assert deleted.returncode == 0, deleted.stderr
+            wait_for(lambda: deleted_keys() == [])

@@ -57,6 +57,6 @@ class LogCleanerConfig:
         "log.cleaner.tombstone.hold.ms",
         30 * 86_400_000,
         parse_int(minimum=0),
-        "For how long after its last commit a consumer group keeps the tombstones that it has not read. With 0, they "
+        "For how long after its last commit a group or a queue keeps the tombstones that it has not read. With 0, they "
         "go after `delete.retention.ms`, as in Kafka. Test clusters have 0.",
     )
