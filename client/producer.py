@@ -5,13 +5,14 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, Self, Unpack, cast, override
 
 from ..proto.errors import IllegalStateError, KafkaError, KafkaTimeoutError
 from .arguments import ProducerArguments
 from .network.closing import outside_cancel_scopes
-from .network.loop_thread import loop_thread
+from .network.loop_thread import loop_thread, running_loop
 from .network.waiter import Waiter
 from .produce.accumulator import Flush
 from .produce.config import producer_config
@@ -136,7 +137,12 @@ class Producer[V = Any, K = Any](TransactionMethods):
                 self._thread.run(self._core.find_cluster(topic))
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
         if value_bytes is None and self._tombstones.needs_wait(topic, key_bytes, partition):
-            self._wait_for_check(topic)
+            self._started().check_accepts()
+            if running_loop() is None:
+                self._thread.run(self._tombstones.wait(topic))
+            elif delay is None and at is None:  # the loop must not wait for the check, so the record does
+                send = partial(self._send_bytes, topic, None, key_bytes, headers, None, timestamp_ms)
+                return self._core.send_held(topic, send, partial(self._tombstones.start, topic))
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             core = self._started()
@@ -147,13 +153,6 @@ class Producer[V = Any, K = Any](TransactionMethods):
         if future is not None:
             return future
         return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
-
-    def _wait_for_check(self, topic: str) -> None:
-        self._started().check_accepts()
-        if self._thread.is_current:  # a callback cannot wait for its own event loop
-            self._tombstones.start(topic)
-        else:
-            self._thread.run(self._tombstones.wait(topic))
 
     def _send_bytes(
         self,

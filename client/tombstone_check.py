@@ -9,6 +9,7 @@ from uuid import UUID
 from ..proto.errors import (
     CorruptRecordError,
     KafkaConfigurationError,
+    KafkaError,
     KafkaTimeoutError,
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
@@ -34,7 +35,7 @@ class TombstoneCheck:
     def __init__(self, core: ProducerCore) -> None:
         self._core = core
         self._refusals: dict[str, str | None] = {}
-        self.running: dict[str, asyncio.Task[None]] = {}
+        self.running: dict[str, asyncio.Task[KafkaError | None]] = {}
 
     def needs_wait(self, topic: str, key: bytes | None, partition: int | None) -> bool:
         """Returns True if a record without a value must wait for its topic's check. Any thread can call it.
@@ -46,11 +47,14 @@ class TombstoneCheck:
         self._raise_refusal(topic)
         return topic not in self._refusals
 
-    def start(self, topic: str) -> asyncio.Task[None]:
-        """Returns the task that checks a topic. It goes on if its callers give up, so that later ones need not wait."""
+    def start(self, topic: str) -> asyncio.Task[KafkaError | None]:
+        """Returns the task that checks a topic, whose result is the reason to send no tombstone.
+
+        It goes on if its callers give up, so that later ones need not wait.
+        """
         if topic not in self.running:
-            task = self.running[topic] = self._core.loop.create_task(self._check(topic))
-            task.add_done_callback(lambda _: self._finish(topic))
+            task = self.running[topic] = self._core.loop.create_task(self._verdict(topic))
+            task.add_done_callback(lambda _: self.running.pop(topic))
         return self.running[topic]
 
     async def wait(self, topic: str) -> None:
@@ -67,8 +71,8 @@ class TombstoneCheck:
                 f"could not see within {self._core.config.max_block_ms} ms how the keys of the topic {topic!r} are "
                 "placed, so the tombstone was not sent. Try again, or name a partitioner to skip this check"
             )
-        task.result()
-        self._raise_refusal(topic)
+        if error := task.result():
+            raise error
 
     async def keep_order(self, topic: str) -> None:
         """Waits while a topic is checked, because a record that overtook a waiting tombstone would be deleted by it."""
@@ -80,14 +84,16 @@ class TombstoneCheck:
         if refusal := self._refusals.get(topic):
             raise KafkaConfigurationError(refusal)
 
-    def _finish(self, topic: str) -> None:
-        task = self.running.pop(topic)
-        if not task.cancelled():
-            task.exception()  # those who still wait get it, and any later tombstone tries again
+    async def _verdict(self, topic: str) -> KafkaError | None:
+        try:
+            if topic not in self._refusals:  # another thread may have been quicker
+                await self._check(topic)
+            self._raise_refusal(topic)
+        except KafkaError as error:
+            return error
+        return None
 
     async def _check(self, topic: str) -> None:
-        if topic in self._refusals:  # another thread was quicker
-            return
         core = self._core
         await core.wait_for_topic(topic, core.config.max_block_ms)
         admin = AsyncAdmin._sharing(core.config, core.cluster)

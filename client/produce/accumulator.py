@@ -8,6 +8,7 @@ The threads of callers append records, and the producer's event loop takes batch
 never hold it while they wait for something.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 from weakref import WeakSet
@@ -76,9 +77,9 @@ class Accumulator:
         self.lock = lock
         self.busy = _Busy(self)
         self.flushes: WeakSet[Flush] = WeakSet()  # running calls of flush(); batches do not linger while there are any
-        self.active: dict[
-            TopicPartition, PartitionQueue
-        ] = {}  # queues that have batches; the one that was served last comes last
+        self.active: dict[TopicPartition, PartitionQueue] = {}
+        """The queues that have batches. The one that was served last comes last."""
+        self.holds = Counter[str]()  # no batch is sent to these topics
         self._queues: dict[TopicPartition, PartitionQueue] = {}
         self._max_in_flight = max_in_flight
         self._idempotent = idempotent
@@ -165,6 +166,13 @@ class Accumulator:
         # The queue may have been forgotten and replaced.
         if queue.is_empty and self.active.get(queue.topic_partition) is queue:
             del self.active[queue.topic_partition]
+
+    def hold(self, topic: str) -> None:
+        """Keeps a topic's batches until `Sender.end_hold`. Earlier records share no batch with those that follow."""
+        if topic not in self.holds:
+            for queue in [queue for name, queue in self.active.items() if name.topic == topic]:
+                self.close_open_batch(queue)
+        self.holds[topic] += 1
 
     def ready_at_ms(self, queue: PartitionQueue) -> int:
         """Returns when the oldest waiting batch can be sent. There must be one."""

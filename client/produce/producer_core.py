@@ -288,6 +288,30 @@ class ProducerCore:
             if not 0 <= as_integer(partition) < partition_count:
                 raise _no_such_partition(topic, partition, partition_count)
 
+    def send_held(
+        self, topic: str, send: Callable[[], DeliveryFuture], verdict: Callable[[], asyncio.Future[KafkaError | None]]
+    ) -> DeliveryFuture:
+        """Appends a record with `send`, but keeps the batches of its topic until a check has allowed it.
+
+        :param verdict: called on the producer's loop. Its result is the error with which the record's batch fails.
+        """
+
+        def wait(batch: ProducerBatch | None) -> None:
+            verdict().add_done_callback(
+                lambda done: done.cancelled() or self._sender.end_hold(topic, batch, done.result())
+            )
+
+        if self._accumulator.limit_bytes < 0:
+            self._refuse_to_nest()
+        future = None
+        with self._accumulator.lock, self._accumulator.busy:
+            self._accumulator.hold(topic)
+        try:
+            future = send()
+        finally:
+            self.loop.call_soon_threadsafe(wait, None if future is None else future._batch)
+        return future
+
     def check_accepts(self) -> None:
         """Checks that the producer accepts records.
 

@@ -12,6 +12,7 @@ brokers.
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -196,6 +197,17 @@ class Sender:
                 queue.retry_at_ms = 0
         self._deliver()
 
+    def end_hold(self, topic: str, batch: ProducerBatch | None, error: KafkaError | None) -> None:
+        """Undoes one `Accumulator.hold`. With an error, the batch that has waited fails instead of being sent."""
+        with self._accumulator.lock, self._accumulator.busy:
+            self._accumulator.holds -= Counter([topic])
+            if batch is not None and error is not None:
+                queue = self._accumulator.active.get(batch.topic_partition)
+                if queue is not None and batch in queue.waiting:
+                    self._fail(queue, batch, error)
+        self.wake_here()
+        self._deliver()
+
     async def answered(self) -> None:
         """Waits until all requests that were sent so far have a response.
 
@@ -234,7 +246,7 @@ class Sender:
                 if self._failures.stop_partitions:
                     for batch in queue.stopped_batches():
                         self._fail(queue, batch, KafkaError("an earlier record of its partition has failed"))
-                if not queue.waiting:
+                if not queue.waiting or queue.topic_partition.topic in self._accumulator.holds:
                     continue
                 ready_at_ms = self._accumulator.ready_at_ms(queue)
                 if ready_at_ms > now_ms:

@@ -2,13 +2,14 @@
 
 import asyncio
 import re
+import threading
 
 import confluent_kafka
 import pyarrow as pa
 import pytest
 from harness.console_browser import browser
 from harness.klamm_command import run_klamm
-from klamm.client import Admin, AsyncProducer, NewTopic, Producer
+from klamm.client import Admin, AsyncProducer, NewTopic, Producer, tombstone_check
 from klamm.client.errors import KafkaError
 from klamm.client.strategies.placement import reason_keys_would_miss
 from klamm.console.records.contents import Contents
@@ -155,3 +156,28 @@ def test_the_admin_client_adds_partitions_under_keys_only_by_force(servers):
         assert [len(topic.partitions) for topic in admin.describe_topics(["events"])] == [1]
         admin.create_partitions({"customers": 4}, force=True)
         assert [len(topic.partitions) for topic in admin.describe_topics(["customers"])] == [4]
+
+
+async def test_a_blocking_producer_on_an_event_loop_lets_its_tombstones_wait_for_the_check(servers, monkeypatch):
+    may_judge = threading.Event()
+    sample = tombstone_check._sample
+
+    async def slow_sample(*arguments):
+        await asyncio.to_thread(may_judge.wait, 30)
+        return await sample(*arguments)
+
+    monkeypatch.setattr(tombstone_check, "_sample", slow_sample)
+    with Admin(**servers) as admin:
+        admin.create_topics([NewTopic("users", 3, -1, {}, {"cleanup.policy": "compact"})])
+    with Producer(**servers, linger_ms=60_000) as producer:
+        earlier = producer.send("customers", b"{}", b"newcomer")
+        refused = producer.send("customers", None, b"newcomer")
+        in_order = [producer.send("users", value, b"ann") for value in (b"first", None, b"again", None)]
+        assert not any(future.is_done for future in (refused, *in_order[1:]))
+        may_judge.set()
+        with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+            producer.flush(30)
+        assert 'partitioner="consistent_random"' in str(refused.exception)
+        assert earlier.get(30).offset >= 0
+        assert [future.get(30).offset for future in in_order] == [0, 1, 2, 3]
+    assert kept_values(servers) == len(KEYS) + 1
