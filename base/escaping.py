@@ -33,6 +33,11 @@ def with_own_lines(message: str) -> str:
     return message if isinstance(message, Lines) else printable(message, keep="\t")
 
 
+def error_lines(error: BaseException) -> Lines:
+    """Returns the text of an error. It has several lines only if the error was raised with `Lines`."""
+    return Lines(with_own_lines(next((text for text in error.args if isinstance(text, Lines)), str(error))))
+
+
 class EscapingStream:
     """Escapes all text that is written to it, except line breaks and tabs."""
 

@@ -18,7 +18,7 @@ from typing import Annotated, Any, Final, override
 import typer
 
 from ..base.build_info import VERSION_LINE
-from ..base.escaping import Lines
+from ..base.escaping import Lines, error_lines
 from ..deploy.machine.errors import DeployError
 from .commands import CommandLineError, Commands, LazyCommand
 from .terminal.output import describe_os_error, say
@@ -144,7 +144,7 @@ def _run() -> None:
     except typer.Abort:
         sys.exit(1)
     except DeployError as error:
-        say(Lines(f"klamm: {error}"), sys.stderr)
+        say(Lines(f"klamm: {error_lines(error)}"), sys.stderr)
         sys.exit(1)
     except OSError as error:
         say(f"klamm: {describe_os_error(error)}", sys.stderr)

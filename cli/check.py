@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from ..base.escaping import Lines
+from ..base.escaping import error_lines
 from ..deploy.control.rule_check import check_broker, check_rule
 from ..faults.fault_rule import FaultRule
 from ..testing.explorer.options import OUTAGE_SECONDS_DEFAULT, SEEDS_DEFAULT, Options, read_options
@@ -98,7 +98,7 @@ def check(
         for rule in trial:
             check_broker(rule.selector.broker, kit.cluster.layout)
     except ValueError as error:
-        fail(Lines(error), code=2)
+        fail(error_lines(error), code=2)
     if any(rule.action.needs_program for rule in trial) and not programs:
         fail("this fault needs a program; name it with --run", code=2)
     with client_errors(), kit:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 
 import typer
 
+from ..base.escaping import listed
 from ..client.config import DEFAULT_BOOTSTRAP_SERVERS
 from ..client.environment import share_a_broker
 from ..client.security import FILE_VARIABLE
@@ -113,8 +114,8 @@ def _without_options(current: Profile | None) -> Path | str:
     if sources and exists(folder):
         sources.append(_of_folder(folder))
     if not all(_are_one(*pair) for pair in combinations(sources, 2)):
-        lines = (f"  {source.what} names {source.servers}. For that one, add `{source.option}`" for source in sources)
-        raise DeployError("\n".join(["nothing was done, because it is not clear which cluster you mean:", *lines]))
+        lines = (f"{source.what} names {source.servers}. For that one, add `{source.option}`" for source in sources)
+        raise DeployError(listed("nothing was done, because it is not clear which cluster you mean:", lines))
     if current is not None:
         return _use(current)
     if variable is not None:

@@ -14,7 +14,7 @@ from typing import Annotated, Final
 
 import typer
 
-from ..base.escaping import Lines
+from ..base.escaping import error_lines
 from ..client.environment import REGISTRY_VARIABLE, registry_in_variable, registry_url_in
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine.errors import DeployError
@@ -52,7 +52,7 @@ def registry_errors() -> Iterator[None]:
         try:
             yield
         except (RegistryError, InvalidSchemaError) as error:
-            fail(Lines(error))
+            fail(error_lines(error))
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from typing import Any, Final, override
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from ..base.escaping import Lines, error_lines
 from ..deploy.machine.errors import DeployError
 from .examples import add_examples
 from .hints import as_question, suggest_commands, suggest_options
@@ -101,7 +102,8 @@ class Commands(TyperGroup):
         try:
             return super().invoke(ctx)
         except DeployError as error:
-            error.args = (with_cluster(str(error)),)  # the error is printed later, when the options are no longer known
+            # The error is printed later, when the options are no longer known.
+            error.args = (Lines(with_cluster(error_lines(error))),)
             raise
         except CommandLineError as error:
             if hasattr(error, "option_name") and error.ctx is not None:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
-from ..base.escaping import Lines
+from ..base.escaping import error_lines
 from ..deploy.control.remote import RemoteControl
 from ..deploy.machine.standing_cluster import load_test_cluster, option_for
 from ..faults.seen_request import SeenRequest
@@ -45,7 +45,7 @@ def control_of(folder: Path) -> Iterator[RemoteControl]:
         try:
             yield RemoteControl(layout, option_for(folder))
         except ValueError as error:
-            fail(Lines(error), code=2)
+            fail(error_lines(error), code=2)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from typing import IO, Annotated, Final
 
 import typer
 
-from ..base.escaping import Lines
+from ..base.escaping import error_lines
 from ..deploy.machine import reaper
 from ..deploy.machine.errors import check_operating_system
 from ..deploy.machine.node_process import dismiss_reaper, start_reaper
@@ -60,7 +60,7 @@ def run(
     try:
         templates = parse_each(parse_variables, variables, "--env", "KAFKA_BROKERS")
     except ValueError as error:
-        fail(Lines(error), code=2)
+        fail(error_lines(error), code=2)
     if shutil.which(command[0]) is None:
         fail(f"there is no program {command[0]!r} that can be run", code=_NOT_FOUND)
     if registry or registry_port:

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import typer
 
 from ..base.bucket_url import BucketUrl
-from ..base.escaping import Lines
+from ..base.escaping import error_lines
 from ..client.security import FILE_VARIABLE
 from ..deploy.machine import control_process
 from ..deploy.machine.client_settings import clients_with_files, settings_path
@@ -248,7 +248,7 @@ def read_settings(texts: list[str] | None) -> SortedSettings:
         pairs = parse_each(parse_settings, texts, "--setting", "num.partitions=3").items()
         settings = sort_settings(plain_settings(pairs, "--setting"))
     except ValueError as error:
-        fail(Lines(error), code=2)
+        fail(error_lines(error), code=2)
     check_broker_config(settings.brokers)
     return settings
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from ..base.escaping import Lines, error_lines
 from ..base.suggested_command import klamm_command
 from .model_schema import has_open_objects, schema_of_model
 from .registry_client import RegistryClient, RegistryError, expected_shape, path_of
@@ -112,7 +113,7 @@ def register_model(client: RegistryClient, subject: str, model: Model) -> int:
             raise
         command = klamm_command("schemas config", subject, options=["--lenient"])
         advice = f"To let a model gain and lose optional fields, run `{command}`."
-        raise RegistryError(f"{error}\n{advice}", error.status, error.code) from None
+        raise RegistryError(Lines(f"{error_lines(error)}\n{advice}"), error.status, error.code) from None
 
 
 def check_latest_rules(client: RegistryClient, subject: str) -> None:

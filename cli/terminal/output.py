@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TextIO, override
 import typer
 
 from ... import client
-from ...base.escaping import Lines, for_styles, printable, with_own_lines
+from ...base.escaping import Lines, error_lines, for_styles, printable, with_own_lines
 from ...base.spelling import did_you_mean
 from ...base.suggested_command import klamm_command
 from ...client.process import without_collector
@@ -121,11 +121,10 @@ def client_errors(*, suggests_status: bool = True) -> Iterator[None]:
     try:
         yield
     except KafkaConfigurationError as error:
-        fail(Lines(error), code=2)
+        fail(error_lines(error), code=2)
     except KafkaError as error:
         has_advice = suggests_status and error.error_code is ErrorCode.REQUEST_TIMED_OUT
-        message = next((argument for argument in error.args if isinstance(argument, Lines)), str(error))
-        fail(f"{error}. To check the cluster's health, run: klamm status" if has_advice else message)
+        fail(f"{error}. To check the cluster's health, run: klamm status" if has_advice else error_lines(error))
     except UnicodeError:  # its message would show a part of the text, which may be a password
         fail("an argument, a file or the input is not UTF-8; save or convert it with this encoding", code=2)
     except ValueError as error:

@@ -11,6 +11,7 @@ DeployError                 the message tells the user what is wrong and what to
 
 from pathlib import Path
 
+from ...base.escaping import Lines
 from ...base.operating_system import USE_WSL, can_run_servers
 
 
@@ -55,7 +56,7 @@ class NodeStartError(DeployError):
 
     def __init__(self, node: str, reason: str, log_path: Path, log_tail: str) -> None:
         shown = log_tail.rstrip() or "(the log is empty)"
-        super().__init__(f"{node} did not start: {reason}\nThe last lines of {log_path}:\n{shown}")
+        super().__init__(Lines(f"{node} did not start: {reason}\nThe last lines of {log_path}:\n{shown}"))
         self.node = node
         self.log_path = log_path
 

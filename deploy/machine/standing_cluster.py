@@ -22,6 +22,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from ...base.escaping import Lines
 from ...base.log_rotation import ROTATED_LOG_VARIABLE
 from ...base.operating_system import can_run_servers, lock_file
 from ...base.text_files import read_text
@@ -395,12 +396,13 @@ def _check_origin(folder: Path, state: Any) -> None:
     settings += [] if state["host"] == ClusterPlan().host else [f"host={state['host']}"]
     if settings := settings + links_out_of(folder, _OWN_NAMES):
         shown = "".join(f"\n  {line!r}" for line in settings)
-        raise ClusterStateError(
+        message = Lines(
             f"the cluster in {folder} was made in another place, "
             f"and its nodes would use these with your permissions:{shown}"
             f'\nIf you trust them, set "folder_id": "{folder_id(folder)}" in {state_path(folder)}. Otherwise delete '
             "the cluster with `klamm clean`"
         )
+        raise ClusterStateError(message)
 
 
 def default_folder() -> Path:

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast, override
 
+from ...base.escaping import Lines
 from .errors import WaitTimeoutError
 from .polling import monotonic, pause_after, poll
 
@@ -72,7 +73,7 @@ def eventually[T](check: Check[T], *, timeout_s: float = WAIT_SECONDS_MAX, what:
 
 def timed_out(timeout_s: float, what: str, last_seen: str) -> WaitTimeoutError:
     """Returns the error that every kind of wait raises when it times out."""
-    return WaitTimeoutError(f"timed out after {timeout_s:g} s while waiting for: {what}\nLast seen: {last_seen}")
+    return WaitTimeoutError(Lines(f"timed out after {timeout_s:g} s while waiting for: {what}\nLast seen: {last_seen}"))
 
 
 def blocked_loop_hint() -> str:

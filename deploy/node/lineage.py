@@ -6,6 +6,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from ...base.bucket_url import REPLACED
+from ...base.escaping import listed
 from ...broker.bucket.bucket import Bucket
 from ...broker.bucket.objects import cluster_of
 from ...broker.bucket.round_objects import (
@@ -52,11 +53,11 @@ async def only_cluster(store: Store) -> str:
         raise RecoveryError("the bucket has no restore point of any cluster; check its URL, with the prefix")
     if len(newest) > 1:
         lines = [
-            f"\n  {cluster_id}  up to {shown_time(name.time_ms)}"
+            f"{cluster_id}  up to {shown_time(name.time_ms)}"
             + "".join(f", restored from {old}" for old in named_clusters(keys, cluster_id, RESTORED_FROM))
             for cluster_id, name in newest.items()
         ]
-        raise RecoveryError(f"the bucket has several clusters; choose one with --cluster:{''.join(lines)}")
+        raise RecoveryError(listed("the bucket has several clusters; choose one with --cluster:", lines))
     return next(iter(newest))
 
 

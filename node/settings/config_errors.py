@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import cast
 
+from ...base.escaping import Lines, printable
 from ...proto.errors import KafkaConfigurationError
 
 
@@ -63,4 +64,4 @@ class ConfigErrors:
         :raises KafkaConfigurationError: there are errors; names all of them
         """
         if self._messages:
-            raise AlreadyReportedError("\n".join(self._messages))
+            raise AlreadyReportedError(Lines("\n".join(map(printable, self._messages))))

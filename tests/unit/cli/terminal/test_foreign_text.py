@@ -11,11 +11,15 @@ import pytest
 import typer
 from klamm.base.escaping import listed
 from klamm.base.suggested_command import klamm_command
+from klamm.cli.chosen_registry import registry_errors
 from klamm.cli.terminal import output
 from klamm.cli.terminal.output import client_errors, confirm, print_heading, print_json, print_table, say
 from klamm.cli.terminal.streams import escaped_output
 from klamm.cli.terminal.suggestions import naming_cluster, with_cluster
-from klamm.proto.errors import KafkaError
+from klamm.node.settings.config_errors import ConfigErrors
+from klamm.proto.errors import KafkaConfigurationError, KafkaError
+from klamm.schemas.registry_client import RegistryError
+from klamm.schemas.schema import InvalidSchemaError
 from klamm.tables.progress import progress_bar
 
 CONTROLS = "a\x1b[2J\x9b\r\x7f\u202eé"
@@ -110,3 +114,16 @@ def test_the_progress_bar_of_a_scan_controls_the_terminal(capsys, monkeypatch):
     shown = capsys.readouterr().err
     assert "\x1b[" in shown
     assert r"\x1b" not in shown
+
+
+def test_errors_of_registries_and_configurations_have_only_their_own_lines(capsys):
+    errors = ConfigErrors()
+    errors.add("a\nb is unknown")
+    errors.add("c is unknown")
+    with pytest.raises(typer.Exit), registry_errors():
+        errors.check()
+    for error in (RegistryError, InvalidSchemaError, KafkaConfigurationError):
+        with pytest.raises(typer.Exit), registry_errors():
+            raise error("no subject a\nb")
+    lines = capsys.readouterr().err.splitlines()
+    assert lines == [r"klamm: a\nb is unknown", "c is unknown", *[r"klamm: no subject a\nb"] * 3]
