@@ -106,7 +106,9 @@ def main() -> int:
 
 
 def _build(folder: Path) -> Path:
-    _uv("build", "--wheel", "--out-dir", str(folder), str(ROOT))
+    # A compiled wheel would fit only one Python.
+    command = [UV, "--quiet", "build", "--wheel", "--out-dir", folder, ROOT]
+    subprocess.run(command, check=True, env=ENVIRONMENT | {"KLAMM_COMPILE": "0"})
     (wheel,) = folder.glob("*.whl")
     return wheel
 
