@@ -257,6 +257,7 @@ TESTS_OF_COMPILED_MODULES = (
     "unit/broker/replication/batches",
     "unit/tables/formats/test_avro.py",
     "unit/tables/test_raw_reader.py",
+    "unit/tables/test_rounding.py",
     "integration/tables/test_source.py",
 )
 

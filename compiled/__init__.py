@@ -15,6 +15,7 @@ MODULES = (
     "proto.records.check",
     "proto.records.cursor",
     "tables.formats.avro_reader",
+    "tables.long_fractions",
     "tables.raw_columns",
 )
 """Loops over the bytes of records. The last parts of their names must differ, because they name the libraries."""

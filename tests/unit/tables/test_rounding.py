@@ -1,6 +1,8 @@
 """A scan has no fraction that a float has rounded."""
 
 import json
+import random
+import re
 from collections.abc import Callable
 from decimal import Decimal
 from typing import Any
@@ -12,6 +14,7 @@ from harness.registry_api import InlineClient, RegistryApi
 from klamm.schemas.wire_format import frame
 from klamm.tables import InvalidRecordError, scan
 from klamm.tables.connection import Connection
+from klamm.tables.long_fractions import long_fractions
 
 AMOUNT = "90071992547409.93"
 type Read = Callable[..., pa.Table]
@@ -65,3 +68,32 @@ def test_only_the_floats_of_the_result_count(read: Read) -> None:
     assert read(record, columns=["share"]).to_pylist() == [{"share": 0.5}]
     assert read(record, '{"total": 1.5}', latest=True)["total"].to_pylist() == [1.5]
     assert read(f'{{"text": "{AMOUNT}", "total": 90071992547409.94}}')["text"].to_pylist() == [AMOUNT]
+
+
+def words_in(text):
+    return long_fractions(text, [0, len(text)])[1]
+
+
+def test_the_search_that_skips_bytes_finds_what_a_regular_expression_finds():
+    pick = random.Random(1)
+    for _ in range(2000):
+        runs = (
+            "".join(pick.choices("0123456789" * 4 + ".eE+-", k=pick.randrange(25))) for _ in range(pick.randrange(5))
+        )
+        text = pick.choice([" ", '", "é": ']).join(runs).encode()
+        long = [run for run in re.findall(rb"[-+.eE\d]{17,}", text) if run.strip(b"0123456789+-")]
+        assert words_in(text) == [run for run in long if words_in(run)]
+        assert all(re.fullmatch(rb"-?\d*\.\d*", run) for run in long if not words_in(run))
+
+
+def test_only_what_a_float_holds_is_left_out_of_the_search():
+    pick = random.Random(1)
+    left_out = 0
+    for _ in range(20_000):
+        number = pick.choice([-1, 1]) * pick.random() * 10 ** pick.randrange(-5, 17)
+        text = f"{Decimal(f'{number:.{pick.randrange(14, 19)}e}'):f}"[:-1] + pick.choice("0123456789")
+        if "." in text and len(text) >= 17 and not words_in(text.encode()):
+            left_out += 1
+            assert Decimal(float(text)).quantize(Decimal(text)) == Decimal(text)
+    assert left_out > 5_000
+    assert not words_in(b"[0.30000000000000004, -52.178301937461235]")
