@@ -254,6 +254,7 @@ TESTS_OF_COMPILED_MODULES = (
     "smoke/test_build.py",
     "unit/proto/records",
     "unit/broker/log/upkeep/compaction",
+    "unit/broker/peers/test_decoding.py",
     "unit/broker/replication/batches",
     "unit/tables/formats/test_avro.py",
     "unit/tables/test_raw_reader.py",

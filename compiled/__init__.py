@@ -14,6 +14,7 @@ MODULES = (
     "broker.log.upkeep.compaction.offset_map",
     "proto.records.check",
     "proto.records.cursor",
+    "proto.records.scan",
     "tables.formats.avro_reader",
     "tables.long_fractions",
     "tables.raw_columns",

@@ -17,7 +17,7 @@ from ...node.process.time_slice import TimeSlice
 from ...proto.errors import CorruptRecordError, InvalidRecordError, KafkaError
 from ...proto.records.batch import LOG_APPEND_TIME_FLAG, Buffer, RecordBatchHeader
 from ...proto.records.compression import records_of
-from ...proto.records.scan import read_varint, scan_records
+from ...proto.records.scan import bytes_at, fields_at, read_varint, scan_records
 from ...proto.records_pb2 import LOG_APPEND_TIME, Record
 from ..replication.batches.batch_preparation import codec_lock, in_thread
 from ..replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_DECOMPRESSED_BYTES_MAX
@@ -86,16 +86,12 @@ class IndexedBatch:
         header = self._header
         record.offset = self.offset_at(place)
         try:
-            length, position = read_varint(data, self._starts[place])
-            end = position + length
-            delta_ms, position = read_varint(data, position + 1)
+            delta_ms, key, value, position, end = fields_at(data, self._starts[place])
             if header.attributes & LOG_APPEND_TIME_FLAG:
                 record.timestamp_ms = header.max_timestamp
                 record.timestamp_type = LOG_APPEND_TIME
             else:
                 record.timestamp_ms = header.base_timestamp + delta_ms
-            key, position = _bytes_at(data, read_varint(data, position)[1], end)
-            value, position = _bytes_at(data, position, end)
             if key is not None:
                 record.key = key
             if value is not None:
@@ -111,16 +107,9 @@ def _decode_headers(data: bytes, position: int, end: int, record: Record) -> Non
     if count > HEADERS_MAX:
         raise InvalidRecordError(f"the record has {count} headers, but at most {HEADERS_MAX} are decoded")
     for _ in range(count):
-        key, position = _bytes_at(data, position, end)
-        value, position = _bytes_at(data, position, end)
+        key, position = bytes_at(data, position, end)
+        value, position = bytes_at(data, position, end)
         record.headers.add(key=(key or b"").decode(errors="replace"), value=value)
-
-
-def _bytes_at(data: bytes, position: int, end: int) -> tuple[bytes | None, int]:
-    length, position = read_varint(data, position)
-    if position + max(length, 0) > end:
-        raise IndexError(position)
-    return (None, position) if length < 0 else (data[position : position + length], position + length)
 
 
 class BatchCache:

@@ -17,6 +17,8 @@ from .service import Held
 
 RECORD_OVERHEAD_BYTES: Final = 40
 """What a record takes in a response besides its stored bytes and the name of its topic."""
+_BYTES_AT_ONCE: Final = 4096
+"""To look at the clock after each small record would cost as much as to decode it."""
 _BYTES_PER_RECORD: Final = 1_024
 """How much of the log is read for each record that is asked for. The first batch is read in any case."""
 
@@ -135,21 +137,30 @@ class _Page:
         """Adds the records from the next offset on. Returns False if some did not fit."""
         records = self.response.records
         topic = self._asked.topic
+        partition = self._asked.partition
+        records_max = self._asked.max_records
+        overhead_bytes = len(topic) + RECORD_OVERHEAD_BYTES
+        pause_at_bytes = self._bytes_left - _BYTES_AT_ONCE
+        count = len(records)
         for place in batch.places(self.response.next_offset, last_offset):
-            self._bytes_left -= batch.size_at(place) + len(topic) + RECORD_OVERHEAD_BYTES
-            if records and (len(records) >= self._asked.max_records or self._bytes_left < 0):
+            size = batch.size_at(place)
+            self._bytes_left -= size + overhead_bytes
+            if count and (count >= records_max or self._bytes_left < 0):
                 return False
-            if not records and 0 < self._record_bytes_max < batch.size_at(place):
-                self.too_large_bytes = batch.size_at(place)
+            if not count and 0 < self._record_bytes_max < size:
+                self.too_large_bytes = size
                 return False
-            offset = batch.offset_at(place)
+            record = records.add(topic=topic, partition=partition)
             try:
-                batch.decode(place, records.add(topic=topic, partition=self._asked.partition))
+                batch.decode(place, record)
             except InvalidRecordError as error:
                 del records[-1]
-                raise _undecodable(offset, offset, str(error)) from error
-            self.response.next_offset = offset + 1
-            await self.time_slice.pause()
+                raise _undecodable(batch.offset_at(place), batch.offset_at(place), str(error)) from error
+            count += 1
+            self.response.next_offset = record.offset + 1
+            if self._bytes_left < pause_at_bytes:
+                pause_at_bytes = self._bytes_left - _BYTES_AT_ONCE
+                await self.time_slice.pause()
         return True
 
 

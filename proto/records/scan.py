@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ..errors import CorruptRecordError
-from ..kafka_types import Buffer, uvarint
+from ..kafka_types import uvarint
 
 _VARINT_BYTES_MAX: Final = 10
 """The longest encoding of a 64-bit number."""
@@ -80,7 +80,7 @@ def scan_records(data: bytes, count: int) -> Iterator[ScannedRecord]:
         raise CorruptRecordError(f"{size - position} bytes follow the {count} records that the header says")
 
 
-def read_varint(data: Buffer, position: int) -> tuple[int, int]:
+def read_varint(data: bytes, position: int) -> tuple[int, int]:
     """Reads a zigzag varint at `position`. Returns it with the position after it.
 
     :raises CorruptRecordError: it has more than 64 bits.
@@ -126,3 +126,24 @@ def with_offsets_in_order(data: bytes, count: int) -> bytes:
 def timestamp_delta_at(data: bytes, start: int) -> int:
     """Returns the timestamp delta of the record that begins at `start`."""
     return read_varint(data, read_varint(data, start)[1] + 1)[0]
+
+
+def fields_at(data: bytes, start: int) -> tuple[int, bytes | None, bytes | None, int, int]:
+    """Returns the timestamp delta, key and value of the record at `start`, and where its headers begin and end.
+
+    :raises IndexError: a field does not fit the record
+    """
+    length, position = read_varint(data, start)
+    end = position + length
+    delta_ms, position = read_varint(data, position + 1)
+    key, position = bytes_at(data, read_varint(data, position)[1], end)
+    value, position = bytes_at(data, position, end)
+    return delta_ms, key, value, position, end
+
+
+def bytes_at(data: bytes, position: int, end: int) -> tuple[bytes | None, int]:
+    """Reads a length and that many bytes, which must stop before `end`. Returns them with the position after them."""
+    length, position = read_varint(data, position)
+    if position + max(length, 0) > end:
+        raise IndexError(position)
+    return (None, position) if length < 0 else (data[position : position + length], position + length)

@@ -102,7 +102,7 @@ def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker |
         return None
     try:
         is_usual = len(batch) == HEADER_SIZE + _RECORD.size
-        type_offset, epoch_offset = (_TYPE_OFFSET, _EPOCH_OFFSET) if is_usual else _find_fields(batch)
+        type_offset, epoch_offset = (_TYPE_OFFSET, _EPOCH_OFFSET) if is_usual else _find_fields(bytes(batch))
         (kind,) = _TYPE.unpack_from(batch, type_offset)
         (epoch,) = _EPOCH.unpack_from(batch, epoch_offset)
     except CorruptRecordError, IndexError, struct.error:
@@ -114,7 +114,7 @@ def read_marker(batch: Buffer, header: RecordBatchHeader) -> TransactionMarker |
     )
 
 
-def _find_fields(batch: Buffer) -> tuple[int, int]:
+def _find_fields(batch: bytes) -> tuple[int, int]:
     """Returns where the type and the coordinator epoch are, if the timestamp of the record takes more than a byte."""
     _, position = read_varint(batch, HEADER_SIZE)
     _, position = read_varint(batch, position + 1)  # the timestamp follows a byte of attributes
