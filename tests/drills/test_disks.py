@@ -21,7 +21,7 @@ def test_a_disk_fills_up() -> None:
         leave_free(1_000_000)
         drill.expect_problem("disk_fills_up", "warning", status="broker-1", page="free space", is_healthy=True)
         leave_free(200_000)
-        drill.expect_problem("disk_is_full", "critical", status="broker-1", page="refuses writes")
+        drill.expect_problem("disk_is_full", "critical", status="broker-1", page="accepts writes again")
 
 
 def test_damage_is_repaired_from_another_replica() -> None:

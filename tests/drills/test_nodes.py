@@ -28,7 +28,7 @@ def test_all_machines_are_off() -> None:
     with Drill() as drill:
         drill.cluster.kill(1)
         assert drill.klamm("status").returncode == 1
-        drill.expect_alert("KafkaNoActiveController", "critical", status=None, page="all machines are off")
+        drill.expect_alert("KafkaNoActiveController", "critical", status=None, page="Start all nodes")
 
 
 def test_a_node_is_cut_off_from_the_others() -> None:
@@ -85,7 +85,9 @@ def test_a_node_freezes_for_four_seconds_of_every_five() -> None:
             time.sleep(4)
             drill.cluster.resume(2)
             time.sleep(1)
-        drill.expect_problem("node_stalls", "warning", status="its disk freezes", page="slow disk", is_healthy=True)
+        drill.expect_problem(
+            "node_stalls", "warning", status="its disk freezes", page="waiting for its disk", is_healthy=True
+        )
 
 
 def test_a_node_runs_out_of_file_descriptors() -> None:

@@ -41,7 +41,9 @@ def test_producers_are_faster_than_a_group_and_a_queue() -> None:
         drill.kit.queue("mailers", "orders")
         drill.admin.alter_consumer_group_offsets("billing", {("orders", 0): 0})
         with overwhelmed_worker(drill):
-            drill.expect_problem("lag_grows", "warning", status="'billing' falls", page="too slow", is_healthy=True)
+            drill.expect_problem(
+                "lag_grows", "warning", status="'billing' falls", page="make their handlers faster", is_healthy=True
+            )
             drill.expect_problem("lag_grows", "warning", status="'mailers' falls", page="workers", is_healthy=True)
             drill.admin.delete_consumer_groups(["billing"])
             assert drill.klamm("configs", "alter", "--group", "mailers", "stall.warning.ms=0").returncode == 0

@@ -82,7 +82,7 @@ def test_a_shorter_retention_takes_effect_with_the_last_broker() -> None:
         for node in (1, 2):
             restart(drill, node, {"log.retention.ms": 86_400_000})
         drill.expect_problem(
-            "retention_differs", "warning", status="-1", page="one node after the other", is_healthy=True
+            "retention_differs", "warning", status="-1", page="normal during a rolling restart", is_healthy=True
         )
         assert len(ledger.records()) == 1
 
@@ -102,7 +102,9 @@ def test_acls_are_turned_on_one_node_after_the_other() -> None:
 
         for node in (1, 2):
             restart(drill, node, acl_settings)
-        drill.expect_problem("security_differs", "warning", status="broker-3", page="turn on ACLs", is_healthy=True)
+        drill.expect_problem(
+            "security_differs", "warning", status="broker-3", page="normal during a rolling restart", is_healthy=True
+        )
 
         restart(drill, 3, acl_settings)
         assert topics_of_app(drill) == []

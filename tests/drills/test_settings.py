@@ -17,7 +17,9 @@ def test_one_file_has_a_shorter_retention() -> None:
         ledger = drill.kit.topic("ledger", replicas=2)
         ledger.seed(["paid"])
         drill.restart_with(2, {"log.retention.ms": 7 * DAY_S * 1000})
-        drill.expect_problem("retention_differs", "warning", status="broker-2", page="lacks a line", is_healthy=True)
+        drill.expect_problem(
+            "retention_differs", "warning", status="broker-2", page="a node's file differs", is_healthy=True
+        )
 
         if ledger.leader() != 2:
             ledger.move_leader(to=2)
@@ -28,7 +30,7 @@ def test_one_file_has_a_shorter_retention() -> None:
 def test_one_file_turns_off_the_authorizer() -> None:
     with Drill(brokers=2, secure=True) as drill:
         drill.restart_with(2, {"authorizer.class.name": "none"})
-        drill.expect_problem("security_weakened", "critical", status="broker-2", page="checks no ACLs")
+        drill.expect_problem("security_weakened", "critical", status="broker-2", page="a broker lacks ACLs")
 
 
 def test_a_certificate_ends_after_a_failed_renewal(tmp_path: Path) -> None:
@@ -52,7 +54,11 @@ def test_a_certificate_ends_after_a_failed_renewal(tmp_path: Path) -> None:
         file.write_text("no certificate")
         reload()
         drill.expect_problem(
-            "certificate_not_renewed", "warning", status="cannot be used", page="renewal has failed", is_healthy=True
+            "certificate_not_renewed",
+            "warning",
+            status="cannot be used",
+            page="Fix the file before you restart",
+            is_healthy=True,
         )
 
         end_s = write_certificate(left_s=20)
