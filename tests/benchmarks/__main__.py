@@ -15,6 +15,7 @@ from typing import Final
 from benchmarks import results, table
 from benchmarks.builds import BUILDS, COMPILED, BuildError, commit_name, python_of
 from benchmarks.driver import Driver
+from benchmarks.pages import UNSTEADY_ROUNDS
 from benchmarks.publication import PAGE, Publication
 from benchmarks.results import BEFORE, KAFKA, KLAMM, SYNCING_KAFKA
 from benchmarks.row import SYNCS, Row, Side, log
@@ -45,6 +46,8 @@ def main() -> int:
         driver = Driver(rows, sides, arguments.scale, publication.results, publication.save)
     try:
         driver.run(arguments.rounds, arguments.minutes)
+        if publication is not None and (unsteady := [row for row in publication.unsteady_rows() if row in rows]):
+            driver.run(UNSTEADY_ROUNDS, None, unsteady)
     except KeyboardInterrupt:
         log("stopped; the same command goes on from here" if publication else "stopped")
         return 130

@@ -38,19 +38,19 @@ class Driver:
         self.failures: list[str] = []
         """Those of this run. The results have the earlier ones too."""
 
-    def run(self, rounds: int, minutes: float | None) -> None:
-        """Runs this many rounds, or as many as fit into `minutes` if that is given."""
+    def run(self, rounds: int, minutes: float | None, only: Sequence[Row] = ()) -> None:
+        """Runs this many rounds, or as many as fit into `minutes` if that is given. By default, it runs all rows."""
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for nodes with thousands of partitions
         began = time.monotonic()
         for done in itertools.count(1):
-            self._run_round(done, self._sides if done % 2 else self._sides[::-1])
+            self._run_round(done, only or self._rows, self._sides if done % 2 else self._sides[::-1])
             minutes_after_next = (time.monotonic() - began) / 60 * (done + 1) / done
             if done >= rounds if minutes is None else minutes_after_next > minutes:
                 return
 
-    def _run_round(self, round_number: int, sides: Sequence[Side]) -> None:
-        for group in _groups(self._rows):
+    def _run_round(self, round_number: int, rows: Sequence[Row], sides: Sequence[Side]) -> None:
+        for group in _groups(rows):
             shares_machine = group[0].brokers == 1 and not group[0].undisturbed
             for together in [sides] if shares_machine else [[side] for side in sides]:
                 runs = [

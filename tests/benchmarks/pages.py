@@ -16,6 +16,8 @@ from benchmarks.table import BY_KEY, SDK, TAIL
 END_MARK: Final = "<!-- up to here -->"
 CHART_TITLE: Final = "How many times better Klamm is than Apache Kafka"
 LOSSES_NAMED_MAX: Final = 3
+SPREAD_MAX: Final = 3
+UNSTEADY_ROUNDS: Final = 9
 
 type Results = Mapping[str, RowResult]
 
@@ -136,6 +138,19 @@ def sides_of(key: str) -> set[str]:
     return {KLAMM, *(column.side for table in quoting for column in (table.ours, *table.rivals))}
 
 
+def is_unsteady(key: str, results: Results) -> bool:
+    """Returns True if the samples of one of the row's cells on the page differ more than threefold."""
+    figures = results[key].figures
+    cells = [
+        figures.get(column.prefix + line.figure, {}).get(column.side, [])
+        for table in TABLES.values()
+        for line in table.lines
+        for column in (table.ours, *table.rivals)
+        if line.key == key
+    ]
+    return any(max(samples) > SPREAD_MAX * min(samples) for samples in cells if samples)
+
+
 def write(page: Path, environment: Mapping[str, str], results: Results) -> None:
     """Writes all generated parts of the page, and its chart and samples beside it."""
     parts = {name: [_markdown(table, results)] for name, table in TABLES.items()}
@@ -180,6 +195,10 @@ def _conditions(used: Mapping[str, str], results: Results) -> str:
         f"confluent-kafka {used['confluent-kafka']} and aiokafka {used['aiokafka']}.",
         f"Each figure is {figures}, and [performance.json](performance.json) has all samples.",
     ]
+    if longer := [f"`{key}`" for key, result in results.items() if result.rounds[KLAMM] > int(used["rounds"])]:
+        sentences.append(
+            f"These rows varied more than threefold, and had {UNSTEADY_ROUNDS} rounds: {', '.join(longer)}."
+        )
     if used["scale"] != "1":
         sentences.append(f"**This is a trial, with {used['scale']} of the work that the page describes.**")
     if failures := sum(len(result.errors) for result in results.values()):

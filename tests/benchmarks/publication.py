@@ -10,6 +10,7 @@ from benchmarks import pages, results, table
 from benchmarks.builds import FOLDER
 from benchmarks.environment import environment
 from benchmarks.results import RowResult
+from benchmarks.row import Row
 from harness.repository import ROOT
 
 PAGE: Final = ROOT / "docs" / "internals" / "performance.md"
@@ -38,10 +39,17 @@ class Publication:
         """Returns the rows of the page that lack a round on some side."""
         return [row.key for row in table.PAGE if not self._is_complete(row.key)]
 
+    def unsteady_rows(self) -> list[Row]:
+        """Returns the rows whose samples differ so much that the median of a few rounds would be chance."""
+        if self._rounds == 1:
+            return []
+        return [row for row in table.PAGE if row.key in self.results and pages.is_unsteady(row.key, self.results)]
+
     def write(self) -> None:
         """Writes the page, its chart and its samples. No row may be missing."""
         pages.write(self._page, self._environment, {row.key: self.results[row.key] for row in table.PAGE})
 
     def _is_complete(self, key: str) -> bool:
         rounds = self.results[key].rounds if key in self.results else {}
-        return all(rounds.get(side, 0) >= self._rounds for side in pages.sides_of(key))
+        wanted = pages.UNSTEADY_ROUNDS if table.BY_KEY[key] in self.unsteady_rows() else self._rounds
+        return all(rounds.get(side, 0) >= wanted for side in pages.sides_of(key))

@@ -79,6 +79,18 @@ def test_the_page_waits_for_every_round_of_every_side(page: Path) -> None:
     assert Publication(page, 3, 1.0).missing_rows() == ["tools", "latency"]
 
 
+def test_a_row_that_varies_more_than_threefold_needs_nine_rounds(page: Path) -> None:
+    measured = complete_results()
+    measured["latency"].figures["median"][KAFKA] = [25.0, 159.0, 205.0]
+    pending = Publication(page, 3, 1.0)
+    pending.save(measured)
+    assert pending.missing_rows() == [row.key for row in pending.unsteady_rows()] == ["latency"]
+    measured["latency"].rounds = dict.fromkeys(SAMPLES, 9)
+    assert pending.missing_rows() == []
+    pending.write()
+    assert "had 9 rounds: `latency`." in page.read_text()
+
+
 def test_results_of_another_commit_or_scale_are_not_mixed_in(page: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Publication(page, 3, 1.0).save(complete_results())
     assert Publication(page, 3, 0.5).results == {}
