@@ -297,9 +297,11 @@ class ProducerCore:
         """
 
         def wait(batch: ProducerBatch | None) -> None:
-            verdict().add_done_callback(
-                lambda done: done.cancelled() or self._sender.end_hold(topic, batch, done.result())
-            )
+            verdict().add_done_callback(partial(end, batch))
+
+        def end(batch: ProducerBatch | None, check: asyncio.Future[KafkaError | None]) -> None:
+            if not check.cancelled():  # by the producer's end, which fails all batches
+                self._sender.end_hold(topic, batch, check.result())
 
         if self._accumulator.limit_bytes < 0:
             self._refuse_to_nest()
