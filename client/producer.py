@@ -5,7 +5,6 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
-from functools import partial
 from types import TracebackType
 from typing import Any, Final, Self, Unpack, cast, override
 
@@ -19,6 +18,7 @@ from .produce.config import producer_config
 from .produce.delivery_future import AsyncDeliveryFuture, DeliveryFuture
 from .produce.inbox import find_inbox, knows_inbox, to_inbox
 from .produce.lifetime import close_core, flush_core, open_core
+from .produce.producer_batch import Check
 from .produce.producer_core import ProducerCore
 from .produce.unawaited import must_be_awaited
 from .results.owners import Opener, Owner, acting_owner, called_by_owner, owner_of_context
@@ -136,23 +136,25 @@ class Producer[V = Any, K = Any](TransactionMethods):
             if self._serializer.caches_schema_ids and not self._started().knows_cluster:
                 self._thread.run(self._core.find_cluster(topic))
             key_bytes, value_bytes, headers = self._serializer.serialize(topic, key, value, headers)
+        check = None
         if value_bytes is None and self._tombstones.needs_wait(topic, key_bytes, partition):
             self._started().check_accepts()
             if running_loop() is None:
                 self._thread.run(self._tombstones.wait(topic))
-            elif delay is None and at is None:  # the loop must not wait for the check, so the record does
-                send = partial(self._send_bytes, topic, None, key_bytes, headers, None, timestamp_ms)
-                return self._core.send_held(topic, send, partial(self._tombstones.start, topic))
+            else:  # an event loop must not wait for the check, so the record does
+                check = self._tombstones.for_batches
         if delay is not None or at is not None:
             topic, headers, partition = to_inbox(topic, headers, partition, delay, at)
             core = self._started()
             if not knows_inbox(core.cluster, topic):
                 core.check_accepts()
                 self._thread.run(find_inbox(core.cluster, topic, self._config.max_block_ms))
-        future: DeliveryFuture | None = core.try_send(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+        future: DeliveryFuture | None = core.try_send(
+            topic, value_bytes, key_bytes, headers, partition, timestamp_ms, check
+        )
         if future is not None:
             return future
-        return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms)
+        return self._send_bytes(topic, value_bytes, key_bytes, headers, partition, timestamp_ms, check)
 
     def _send_bytes(
         self,
@@ -162,11 +164,12 @@ class Producer[V = Any, K = Any](TransactionMethods):
         headers: Headers | None = None,
         partition: int | None = None,
         timestamp_ms: int | None = None,
+        check: Check | None = None,
     ) -> DeliveryFuture:
         """Sends a record as it is, whatever serializers or types the producer has."""
         core = self._started()
         deadline = time.monotonic() + self._config.max_block_ms / 1000
-        while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms)) is None:
+        while (future := core.try_send(topic, value, key, headers, partition, timestamp_ms, check)) is None:
             self._thread.check()
             if self._closed:
                 raise IllegalStateError("the producer is closed; create a new one")

@@ -9,7 +9,6 @@ from uuid import UUID
 from ..proto.errors import (
     CorruptRecordError,
     KafkaConfigurationError,
-    KafkaError,
     KafkaTimeoutError,
     OffsetOutOfRangeError,
     TopicAuthorizationFailedError,
@@ -35,7 +34,8 @@ class TombstoneCheck:
     def __init__(self, core: ProducerCore) -> None:
         self._core = core
         self._refusals: dict[str, str | None] = {}
-        self.running: dict[str, asyncio.Task[KafkaError | None]] = {}
+        self.running: dict[str, asyncio.Task[None]] = {}
+        self.for_batches: Final = self.wait  # always the same object, so that tombstones can share a batch
 
     def needs_wait(self, topic: str, key: bytes | None, partition: int | None) -> bool:
         """Returns True if a record without a value must wait for its topic's check. Any thread can call it.
@@ -47,14 +47,11 @@ class TombstoneCheck:
         self._raise_refusal(topic)
         return topic not in self._refusals
 
-    def start(self, topic: str) -> asyncio.Task[KafkaError | None]:
-        """Returns the task that checks a topic, whose result is the reason to send no tombstone.
-
-        It goes on if its callers give up, so that later ones need not wait.
-        """
+    def _start(self, topic: str) -> asyncio.Task[None]:
+        """Returns the task that checks a topic. It goes on if its callers give up, so that later ones need not wait."""
         if topic not in self.running:
-            task = self.running[topic] = self._core.loop.create_task(self._verdict(topic))
-            task.add_done_callback(lambda _: self.running.pop(topic))
+            task = self.running[topic] = self._core.loop.create_task(self._check(topic))
+            task.add_done_callback(lambda _: self._finish(topic))
         return self.running[topic]
 
     async def wait(self, topic: str) -> None:
@@ -64,15 +61,15 @@ class TombstoneCheck:
         :raises KafkaTimeoutError: it took longer than `max_block_ms`
         :raises KafkaError: the topic cannot be looked up or read
         """
-        task = self.start(topic)
+        task = self._start(topic)
         await self.keep_order(topic)
         if not task.done():
             raise KafkaTimeoutError(
                 f"could not see within {self._core.config.max_block_ms} ms how the keys of the topic {topic!r} are "
                 "placed, so the tombstone was not sent. Try again, or name a partitioner to skip this check"
             )
-        if error := task.result():
-            raise error
+        task.result()
+        self._raise_refusal(topic)
 
     async def keep_order(self, topic: str) -> None:
         """Waits while a topic is checked, because a record that overtook a waiting tombstone would be deleted by it."""
@@ -84,16 +81,14 @@ class TombstoneCheck:
         if refusal := self._refusals.get(topic):
             raise KafkaConfigurationError(refusal)
 
-    async def _verdict(self, topic: str) -> KafkaError | None:
-        try:
-            if topic not in self._refusals:  # another thread may have been quicker
-                await self._check(topic)
-            self._raise_refusal(topic)
-        except KafkaError as error:
-            return error
-        return None
+    def _finish(self, topic: str) -> None:
+        task = self.running.pop(topic)
+        if not task.cancelled():
+            task.exception()  # those who still wait get it, and any later tombstone tries again
 
     async def _check(self, topic: str) -> None:
+        if topic in self._refusals:  # another thread was quicker
+            return
         core = self._core
         await core.wait_for_topic(topic, core.config.max_block_ms)
         admin = AsyncAdmin._sharing(core.config, core.cluster)

@@ -8,7 +8,6 @@ The threads of callers append records, and the producer's event loop takes batch
 never hold it while they wait for something.
 """
 
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from typing import Any, Final
 from weakref import WeakSet
@@ -16,7 +15,7 @@ from weakref import WeakSet
 from ...proto.identifiers import TopicPartition
 from ...proto.records.batch import HEADER_SIZE, parse_header
 from .partition_queue import SERIAL_SPAN, PartitionQueue
-from .producer_batch import ProducerBatch
+from .producer_batch import Check, ProducerBatch
 
 GROWTH: Final = 16
 BUSY: Final = -1
@@ -79,7 +78,6 @@ class Accumulator:
         self.flushes: WeakSet[Flush] = WeakSet()  # running calls of flush(); batches do not linger while there are any
         self.active: dict[TopicPartition, PartitionQueue] = {}
         """The queues that have batches. The one that was served last comes last."""
-        self.holds = Counter[str]()  # no batch is sent to these topics
         self._queues: dict[TopicPartition, PartitionQueue] = {}
         self._max_in_flight = max_in_flight
         self._idempotent = idempotent
@@ -124,6 +122,7 @@ class Accumulator:
         key: bytes | None,
         value: bytes | None,
         headers: list[tuple[str, bytes | None]],
+        check: Check | None = None,
     ) -> tuple[ProducerBatch, Any]:
         """Starts a new batch with this record, because there is no open batch or it is full. Returns the batch and the
         codec's information about the record. The caller checks whether the open batch has space: see
@@ -141,6 +140,7 @@ class Accumulator:
         )
         batch.span = SERIAL_SPAN
         batch.loop = self._loop
+        batch.check = check
         added = batch.builder.append(0, timestamp_ms, key, value, headers)
         batch.record_count = 1
         size: int = added.size
@@ -166,13 +166,6 @@ class Accumulator:
         # The queue may have been forgotten and replaced.
         if queue.is_empty and self.active.get(queue.topic_partition) is queue:
             del self.active[queue.topic_partition]
-
-    def hold(self, topic: str) -> None:
-        """Keeps a topic's batches until `Sender.end_hold`. Earlier records share no batch with those that follow."""
-        if topic not in self.holds:
-            for queue in [queue for name, queue in self.active.items() if name.topic == topic]:
-                self.close_open_batch(queue)
-        self.holds[topic] += 1
 
     def ready_at_ms(self, queue: PartitionQueue) -> int:
         """Returns when the oldest waiting batch can be sent. There must be one."""

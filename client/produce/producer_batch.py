@@ -6,7 +6,7 @@ finally done (acknowledged or failed) or split (replaced by smaller batches, bec
 
 import logging
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from ...proto.errors import KafkaError
@@ -17,6 +17,8 @@ from ..results.batch_owners import BatchOwners
 logger = logging.getLogger(__name__)
 
 type Listener = Callable[[], None]
+type Check = Callable[[str], Awaitable[None]]
+"""Gets the name of a topic, and raises if certain records must not be sent to it."""
 _NONE: Final[frozenset[int]] = frozenset()
 
 
@@ -30,6 +32,7 @@ class ProducerBatch:
         "base_offset",
         "base_sequence",
         "builder",
+        "check",
         "created_ms",
         "data",
         "done",
@@ -59,6 +62,7 @@ class ProducerBatch:
         self.topic_partition = topic_partition
         self.builder = builder  # None after the batch was built
         self.serial = serial  # its order among the batches of the partition
+        self.check: Check | None = None  # what all its records still wait for
         self.span = 0  # room for the serials of its parts, see PartitionQueue.replace
         self.created_ms = created_ms
         self.round_ends_ms = 0  # until when it may wait for responses, see `rounds.py`

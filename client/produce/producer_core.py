@@ -46,7 +46,7 @@ from .config import ProducerConfig
 from .delivery_future import AsyncDeliveryFuture, BaseDeliveryFuture, DeliveryFuture, delivery_future
 from .failures import Failures
 from .partition_queue import PartitionQueue
-from .producer_batch import ProducerBatch
+from .producer_batch import Check, ProducerBatch
 from .sender import Sender
 from .transaction_manager import TransactionManager
 
@@ -152,11 +152,13 @@ class ProducerCore:
         headers: Sequence[tuple[str, bytes | None]] | None,
         partition: Any,  # int | None, or another integer type, such as NumPy's
         timestamp_ms: Any,
+        check: Check | None = None,
     ) -> Any:
         """Appends a record to a batch, and returns its future, which is awaitable for the asynchronous producer.
 
         Returns None if the topic must be looked up first (see `wait_for_topic`), or if memory is full.
 
+        :param check: the record waits for it in a separate batch, and the later ones of its partition behind that
         :raises KafkaError: the record is not valid
         """
         # This runs once per record, so it avoids calls, lookups and `with` blocks. A `with` would double the time to
@@ -207,7 +209,7 @@ class ProducerCore:
                 if waiting:
                     batch = waiting[-1]
                     builder = batch.builder
-                    if builder is not None:
+                    if builder is not None and batch.check is check:
                         index = batch.record_count
                         if batch.owner is not owner:
                             self._begin_run(batch, index, owner)
@@ -221,7 +223,7 @@ class ProducerCore:
                     accumulator.used_bytes += size
                     wake = before < accumulator.batch_size <= after
                 else:
-                    batch, added = accumulator.begin_batch(queue, timestamp_ms, key, value, record_headers)
+                    batch, added = accumulator.begin_batch(queue, timestamp_ms, key, value, record_headers, check)
                     self._begin_run(batch, 0, owner)
                     size = added.size
                     wake = True
@@ -287,32 +289,6 @@ class ProducerCore:
             partition_count = len(self.partitions_for(topic) or ())
             if not 0 <= as_integer(partition) < partition_count:
                 raise _no_such_partition(topic, partition, partition_count)
-
-    def send_held(
-        self, topic: str, send: Callable[[], DeliveryFuture], verdict: Callable[[], asyncio.Future[KafkaError | None]]
-    ) -> DeliveryFuture:
-        """Appends a record with `send`, but keeps the batches of its topic until a check has allowed it.
-
-        :param verdict: called on the producer's loop. Its result is the error with which the record's batch fails.
-        """
-
-        def wait(batch: ProducerBatch | None) -> None:
-            verdict().add_done_callback(partial(end, batch))
-
-        def end(batch: ProducerBatch | None, check: asyncio.Future[KafkaError | None]) -> None:
-            if not check.cancelled():  # by the producer's end, which fails all batches
-                self._sender.end_hold(topic, batch, check.result())
-
-        if self._accumulator.limit_bytes < 0:
-            self._refuse_to_nest()
-        future = None
-        with self._accumulator.lock, self._accumulator.busy:
-            self._accumulator.hold(topic)
-        try:
-            future = send()
-        finally:
-            self.loop.call_soon_threadsafe(wait, None if future is None else future._batch)
-        return future
 
     def check_accepts(self) -> None:
         """Checks that the producer accepts records.

@@ -12,7 +12,6 @@ brokers.
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -37,7 +36,7 @@ from .config import ProducerConfig
 from .failures import Failures
 from .partition_queue import PartitionQueue
 from .produce_stream import ProduceStream, Results, SentBatch
-from .producer_batch import ProducerBatch, split_batch
+from .producer_batch import Check, ProducerBatch, split_batch
 from .producer_id_source import ProducerIdSource
 from .rounds import Rounds
 from .transaction_manager import TransactionManager
@@ -124,6 +123,7 @@ class Sender:
         )
         self._metadata = MetadataRefresher(cluster, self.wake_here)
         self._backoff = client_backoff(cluster.random, initial_ms=_BROKEN_WAIT_MS)
+        self._checks: dict[PartitionQueue, asyncio.Task[None]] = {}
         self._tick: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pump_due = False
@@ -166,7 +166,7 @@ class Sender:
     async def close(self, error: KafkaError) -> None:
         """Stops immediately. Everything unfinished fails with `error`."""
         self.closed = True
-        for handle in (self._tick, self._timer):
+        for handle in (self._tick, self._timer, *self._checks.values()):
             if handle is not None:
                 handle.cancel()
         await self._producer_ids.close()
@@ -195,17 +195,6 @@ class Sender:
                     self._accumulator.release(queue, batch)
                     self._completed.append(partial(batch.fail, error))
                 queue.retry_at_ms = 0
-        self._deliver()
-
-    def end_hold(self, topic: str, batch: ProducerBatch | None, error: KafkaError | None) -> None:
-        """Undoes one `Accumulator.hold`. With an error, the batch that has waited fails instead of being sent."""
-        with self._accumulator.lock, self._accumulator.busy:
-            self._accumulator.holds -= Counter([topic])
-            if batch is not None and error is not None:
-                queue = self._accumulator.active.get(batch.topic_partition)
-                if queue is not None and batch in queue.waiting:
-                    self._fail(queue, batch, error)
-        self.wake_here()
         self._deliver()
 
     async def answered(self) -> None:
@@ -246,7 +235,7 @@ class Sender:
                 if self._failures.stop_partitions:
                     for batch in queue.stopped_batches():
                         self._fail(queue, batch, KafkaError("an earlier record of its partition has failed"))
-                if not queue.waiting or queue.topic_partition.topic in self._accumulator.holds:
+                if not queue.waiting or self._waits_for_check(queue):
                     continue
                 ready_at_ms = self._accumulator.ready_at_ms(queue)
                 if ready_at_ms > now_ms:
@@ -279,6 +268,28 @@ class Sender:
         if leaderless:
             self._metadata.want()
         self._set_timer(now_ms, min(due_times_ms, default=None))
+
+    def _waits_for_check(self, queue: PartitionQueue) -> bool:
+        check = queue.waiting[0].check
+        if check is not None and queue not in self._checks:
+            self._checks[queue] = self._loop.create_task(self._run_check(queue, check))
+        return check is not None
+
+    async def _run_check(self, queue: PartitionQueue, check: Check) -> None:
+        refusal = None
+        try:
+            await check(queue.topic_partition.topic.removesuffix(INBOX_SUFFIX))
+        except KafkaError as error:
+            refusal = error
+        finally:
+            del self._checks[queue]
+        with self._accumulator.lock, self._accumulator.busy:
+            for batch in [batch for batch in queue.waiting if batch.check is check]:
+                batch.check = None
+                if refusal is not None:
+                    self._fail(queue, batch, refusal)
+        self.wake_here()
+        self._deliver()
 
     def _gathers_until_ms(self, stream: ProduceStream, queues: list[tuple[PartitionQueue, Leader]]) -> int:
         until_ms = max(stream.gathers_until_ms, self.rounds.wait_until_ms([queue.waiting[0] for queue, _ in queues]))

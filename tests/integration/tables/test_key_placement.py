@@ -169,15 +169,18 @@ async def test_a_blocking_producer_on_an_event_loop_lets_its_tombstones_wait_for
     monkeypatch.setattr(tombstone_check, "_sample", slow_sample)
     with Admin(**servers) as admin:
         admin.create_topics([NewTopic("users", 3, -1, {}, {"cleanup.policy": "compact"})])
+        admin.ensure_delays("customers")
     with Producer(**servers, linger_ms=60_000) as producer:
         earlier = producer.send("customers", b"{}", b"newcomer")
         refused = producer.send("customers", None, b"newcomer")
+        later = producer.send("customers", b"{}", b"newcomer")
+        delayed = producer.send("customers", None, b"newcomer", delay=60)
         in_order = [producer.send("users", value, b"ann") for value in (b"first", None, b"again", None)]
-        assert not any(future.is_done for future in (refused, *in_order[1:]))
+        assert not any(future.is_done for future in (refused, later, delayed, *in_order[1:]))
         may_judge.set()
-        with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+        with pytest.raises(KafkaError, match="tombstones would miss"):
             producer.flush(30)
-        assert 'partitioner="consistent_random"' in str(refused.exception)
-        assert earlier.get(30).offset >= 0
+        assert all("tombstones would miss" in str(future.exception) for future in (refused, delayed))
+        assert later.get(30).offset == earlier.get(30).offset + 1
         assert [future.get(30).offset for future in in_order] == [0, 1, 2, 3]
     assert kept_values(servers) == len(KEYS) + 1
