@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from ..base.escaping import Lines
 from ..base.install_advice import install_advice
 from ..base.units import parse_duration_ms
 from ..base.wording import count_of
@@ -79,7 +80,7 @@ def sink(
     try:
         where = folder if catalog is None else load_catalog(catalog)
     except Exception as error:  # noqa: BLE001 - each kind of catalog has its own
-        raise DeployError(f"the catalog {catalog} cannot be used: {error}") from None
+        raise DeployError(Lines(f"the catalog {catalog} cannot be used: {error}")) from None
     if kafka_config is None:
         registry = known_registry(context, registry_url)
         options["registry_url"] = registry.settings if registry else ""

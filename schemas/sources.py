@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
+from ..base.escaping import Lines, printable
 from ..base.text_files import read_text
 from ..proto.errors import KafkaConfigurationError
 from .mistaken_json import refuse_mistaken_json
@@ -119,7 +120,9 @@ def _model_schema(source: str, *, is_open: bool) -> Schema:
         model = model_of(getattr(importlib.import_module(module), name))
         return schema_of_model(model, is_open=is_open)
     except Exception as error:  # the user's module can raise anything
-        raise InvalidSchemaError(f"{source} cannot be loaded: {type(error).__name__}: {error}") from error
+        raise InvalidSchemaError(
+            Lines(f"{printable(source)} cannot be loaded: {type(error).__name__}: {error}")
+        ) from error
     finally:
         sys.path.remove(folder)
 

@@ -316,7 +316,7 @@ class StandingCluster:
         command = [sys.executable, "-P", "-m", "klamm.controller.format", "readmit", *options, *whom]
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         if done.returncode != 0:
-            raise ClusterStateError(done.stderr.strip())
+            raise ClusterStateError(Lines(done.stderr.strip()))
 
     # --- inside --------------------------------------------------------------------------------------------------
 
