@@ -80,7 +80,7 @@ jobs:
           KLAMM_TEST_ENGINE: unix:///var/run/docker.sock
         run: |
           "$CONDA/bin/conda" create --quiet --yes --prefix "$RUNNER_TEMP/kind" --override-channels --channel conda-forge \
-            kubernetes-kind=0.30.0 kubernetes-client=1.34.3 kubernetes-helm=4.2.0
+            kubernetes-kind=0.31.0 kubernetes-client=1.34.3 kubernetes-helm=4.2.0
           export PATH="$RUNNER_TEMP/kind/bin:$PATH"
           make dev PYTHON=python3.14
           .venv/bin/python tests/packaging/containers/run.py --save "$RUNNER_TEMP/klamm.tar"
