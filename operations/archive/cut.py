@@ -40,7 +40,7 @@ class LogCut(NamedTuple):
         return self._replace(start=start, stable=max(start, self.stable))
 
 
-Logs = dict[TopicPartition, LogCut]
+type Logs = dict[TopicPartition, LogCut]
 """Only the partitions that can be read."""
 
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from ...client.admin import AsyncAdmin
     from .restored import Restored
 
-ShareRow = tuple[str, int, int, list[list[int]]]
+type ShareRow = tuple[str, int, int, list[list[int]]]
 """Topic, partition, start offset, and the fields of each `ShareRange`."""
 
 

@@ -9,7 +9,7 @@ from typing import Any
 from confluent_kafka import Consumer
 from harness.waiting import WAIT_S
 
-Partition = tuple[str, int]
+type Partition = tuple[str, int]
 
 
 class PolledConsumer:

@@ -27,7 +27,7 @@ KAFKA_PYTHON_METADATA_MS = 1_000
 on a busy machine), it hangs when that broker is killed. So it must refresh its metadata often.
 """
 
-Spot = tuple[int, int]
+type Spot = tuple[int, int]
 """Partition and offset."""
 
 

@@ -25,8 +25,8 @@ FIRST_ROWS: Final = 15
 CHANGES_PER_TRANSACTION: Final = 4
 """In each table."""
 
-Row = dict[str, Any]
-Expressions = Mapping[str, str]
+type Row = dict[str, Any]
+type Expressions = Mapping[str, str]
 """SQL expressions by the names of their columns."""
 
 

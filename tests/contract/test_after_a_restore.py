@@ -30,7 +30,7 @@ GROUPS = ("java", *LIBRARIES)
 GRACE_S = 10
 SETTINGS = {"remote.log.backup.interval.ms": 500, "offsets.topic.num.partitions": 1}
 
-Recovery = Callable[[LocalCluster, LocalCluster, Path], AbstractContextManager[None]]
+type Recovery = Callable[[LocalCluster, LocalCluster, Path], AbstractContextManager[None]]
 
 
 class Reader:

@@ -50,7 +50,7 @@ IS_SAME: Final = """
     end $$
 """
 
-Row = dict[str, Any]
+type Row = dict[str, Any]
 
 
 @dataclass

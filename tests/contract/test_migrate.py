@@ -26,7 +26,7 @@ from klamm.proto.records.codec import build_batch, new_builder
 pytestmark = pytest.mark.job("recovery")
 
 
-Migrate = Callable[..., "subprocess.CompletedProcess[str]"]
+type Migrate = Callable[..., "subprocess.CompletedProcess[str]"]
 OPEN = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS",

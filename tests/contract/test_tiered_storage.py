@@ -51,7 +51,7 @@ QUICK: Final = {"remote.log.manager.task.interval.ms": "100", "log.retention.che
 ENABLE, COPY_DISABLE, DELETE = "remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable"
 EDGES: Final = (EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, EARLIEST_PENDING, LATEST)
 ALL: Final = list(range(350))
-System = LocalCluster | ApacheKafka
+type System = LocalCluster | ApacheKafka
 
 
 @pytest.fixture(scope="module", params=[1, 3, pytest.param("apache", marks=pytest.mark.job("java"))])

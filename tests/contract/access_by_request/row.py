@@ -22,7 +22,7 @@ CLOSED: Final = "closed"
 LEFT_OUT: Final = "left out"
 """The response has no error, and does not name what the client may not see."""
 
-Outcomes = Mapping[str, Mapping[str, str]]
+type Outcomes = Mapping[str, Mapping[str, str]]
 """What came back, by the name of the row and then by the state of the client, such as `NO_LOGIN`."""
 
 _RESOURCES: Final = {

@@ -18,7 +18,7 @@ from harness.migration import migrate
 from harness.waiting import wait_for
 from klamm.deploy.local import LocalCluster
 
-Recover = Callable[[], LocalCluster]
+type Recover = Callable[[], LocalCluster]
 
 _SETTINGS: Final = {
     "remote.log.backup.interval.ms": 1000,

@@ -14,8 +14,8 @@ from harness.own_network import ran_in_own_network
 from harness.relay import Relay
 from klamm.transport import channels
 
-NewChannel = Callable[[str], grpc.aio.Channel]
-NewServer = Callable[[], grpc.aio.Server]
+type NewChannel = Callable[[str], grpc.aio.Channel]
+type NewServer = Callable[[], grpc.aio.Server]
 
 KINDS: list[tuple[NewChannel, NewServer]] = [
     (channels.client_channel, channels.broker_server),

@@ -23,7 +23,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import ProducerFencedError
 
 HOSTILE = b'<script>alert(1)</script> "quoted" & more'
-Test = Callable[[httpx.AsyncClient], Awaitable[None]]
+type Test = Callable[[httpx.AsyncClient], Awaitable[None]]
 
 
 @pytest.fixture(scope="module")

@@ -38,7 +38,7 @@ HARMLESS: Final = "_find_method_handler"
 """gRPC's search for a method leaves a small cycle, but is over before the call begins, so it is hardly ever frozen."""
 _NUMBERS: Final = count(1)
 
-Round = Callable[["Clients", int], Awaitable[None]]
+type Round = Callable[["Clients", int], Awaitable[None]]
 
 
 def uncollected(*arguments: Any, **options: Any) -> list[str]:

@@ -16,7 +16,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.proto.errors import OffsetOutOfRangeError
 from klamm.testing import Kit, wait_until
 
-Run = Callable[..., str]
+type Run = Callable[..., str]
 
 
 @pytest.fixture

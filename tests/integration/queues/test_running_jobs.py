@@ -14,7 +14,7 @@ from klamm.client import Admin, ConfigResource, Job, Producer, ShareConsumer
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
 
-Stop = Callable[[LocalCluster, int], None]
+type Stop = Callable[[LocalCluster, int], None]
 
 LOCK = "share.record.lock.duration.ms"
 HOLDS_THE_GIL = """

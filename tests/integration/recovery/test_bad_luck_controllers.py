@@ -37,7 +37,7 @@ JOURNAL, VOTES, SNAPSHOT = Journal.FILE_NAME, VoteStore.FILE_NAME, SnapshotStore
 SNAPSHOT_ENTRIES = 20
 _numbers = count()
 
-Damage = Callable[[bytearray], bytes]
+type Damage = Callable[[bytearray], bytes]
 
 
 @pytest.fixture(scope="module")

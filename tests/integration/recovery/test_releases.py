@@ -58,7 +58,7 @@ GROUPS = {"billing": "classic", "audit": "consumer", "workers": "share", "count"
 UNREADABLE = re.compile(r".* (?:log_damaged|log_failed|log_set_aside|controller_file_repaired) .*")
 """A node that cannot read a file gets the data from the others, so only its log shows that a format was broken."""
 
-Login = dict[str, Any]
+type Login = dict[str, Any]
 
 pytestmark = pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.removesuffix(".tar.xz"))
 

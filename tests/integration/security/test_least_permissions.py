@@ -41,7 +41,7 @@ from klamm.tables import scan, sink, write
 from klamm.tasks.dramatiq import KlammBroker
 
 ORDERS = TopicPartition("orders", 0)
-NewUser = Callable[..., User]
+type NewUser = Callable[..., User]
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.tables import InvalidRecordError, SinkError, scan, write
 from klamm.tables.iceberg import upkeep
 
-Copy = Callable[..., dict[str, list[Any]]]
+type Copy = Callable[..., dict[str, list[Any]]]
 """Takes lists of records, and returns the columns of the latest rows."""
 
 ID = field("id", "int32")

@@ -20,7 +20,7 @@ from klamm.tables.changes.reader import ChangeReader
 from klamm.tables.decoding import Decoder
 from klamm.tables.iceberg import pending
 
-Copy = Callable[..., list[int]]
+type Copy = Callable[..., list[int]]
 """Takes records, and returns the ids of the rows that stay."""
 
 ORDERS = {"name": "shop", "db": "shop", "schema": "public", "table": "orders", "snapshot": "false"}

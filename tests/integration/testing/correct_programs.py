@@ -17,7 +17,7 @@ from harness.librdkafka import FREQUENT_METADATA
 from klamm import client
 from klamm.testing import Kit
 
-Serve = Callable[[Kit, threading.Event], None]
+type Serve = Callable[[Kit, threading.Event], None]
 _READING: dict[str, Any] = {
     "group_id": "billing",
     "auto_offset_reset": "earliest",

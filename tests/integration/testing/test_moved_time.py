@@ -41,7 +41,7 @@ for _ in Consumer("orders", group_id="billing", client_id="doomed", session_time
     pass
 """
 
-Run = Callable[..., "subprocess.Popen[bytes]"]
+type Run = Callable[..., "subprocess.Popen[bytes]"]
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from klamm.client import (
 )
 from klamm.client.consume.config import consumer_config
 
-Read = Callable[..., ConsumerRecord]
+type Read = Callable[..., ConsumerRecord]
 both_ways = pytest.mark.parametrize("read", [read, read_async])
 
 
