@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from ..base.escaping import listed, printable
+from ..base.escaping import listed
 from ..deploy.machine.errors import DeployError
 from ..deploy.machine.local_status import REGISTRY_TIMEOUT_S
 from ..deploy.machine.standing_cluster import StandingCluster, option_for
@@ -101,16 +101,15 @@ def _show(cluster_status: ClusterStatus, as_json: bool, *, strict: bool, folder_
     if len(cluster_status.nodes_down) == len(cluster_status.nodes):
         raise DeployError(f"the cluster is not running; start it with `klamm up{folder_option}`")
     if not cluster_status.healthy:
-        raise DeployError(f"the cluster is not healthy:{_listed(cluster_status.faults)}")
+        raise DeployError(_listed("the cluster is not healthy:", cluster_status.faults))
     urgent = [notice for notice in cluster_status.notices if notice.severity is not Severity.INFO]
     if strict and urgent:
-        raise DeployError(f"the cluster is healthy, but needs attention:{_listed(urgent)}")
+        raise DeployError(_listed("the cluster is healthy, but needs attention:", urgent))
     if not as_json:
         print("The cluster is healthy.")
 
 
-def _listed(findings: list[Finding]) -> str:
+def _listed(heading: str, findings: list[Finding]) -> str:
     """Returns one problem on the same line, and several on lines of their own."""
-    return (
-        f" {printable(findings[0].line)}" if len(findings) == 1 else listed("", (finding.line for finding in findings))
-    )
+    lines = [finding.line for finding in findings]
+    return f"{heading} {lines[0]}" if len(lines) == 1 else listed(heading, lines)
