@@ -34,6 +34,9 @@ class Pair(Protocol):
         """Both ends hear of it."""
 
 
+_OWN_CONNECTIONS = [("grpc.use_local_subchannel_pool", 1)]
+"""Otherwise a channel inherits the refusal that an earlier test has met at the same port."""
+
 type Scenario = Callable[[Pair], Awaitable[None]]
 
 
@@ -63,10 +66,10 @@ class _RealPair:
     def __init__(self, server: Any, relay: _Relay) -> None:
         self.server = server
         self._relay = relay
-        self.channel: Any = grpc.aio.insecure_channel(f"{HOST}:{relay.port}")
+        self.channel: Any = grpc.aio.insecure_channel(f"{HOST}:{relay.port}", _OWN_CONNECTIONS)
 
     def unreachable(self) -> Any:
-        return grpc.aio.insecure_channel(f"{HOST}:{self._relay.free_port}")
+        return grpc.aio.insecure_channel(f"{HOST}:{self._relay.free_port}", _OWN_CONNECTIONS)
 
     async def kill(self) -> None:
         await self._relay.stop()
