@@ -53,7 +53,7 @@ async def test_group_commit_and_resume(servers: str, name: str) -> None:
 
 
 async def test_two_members_and_one_leaves(servers: str, name: str) -> None:
-    create_topic(servers, name, 2)
+    await asyncio.to_thread(create_topic, servers, name, 2)
 
     first, second = (
         AIOKafkaConsumer(name, bootstrap_servers=servers, group_id=name, heartbeat_interval_ms=300) for _ in "12"
