@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from .admin import Admin
     from .consumer import Consumer
 
-type Offsets = dict[TopicPartition, int]
+Offsets = dict[TopicPartition, int]
 type _Polled = Mapping[TopicPartition, Sequence[ConsumerRecord]]
 type Select = Callable[[list[ConsumerRecord]], list[ConsumerRecord]]
 

@@ -11,7 +11,7 @@ from ..proto.identifiers import TopicPartition
 if TYPE_CHECKING:
     from ..client.admin import Admin
 
-type DiskPlan = Mapping[int, Mapping[TopicPartition, str]]
+DiskPlan = Mapping[int, Mapping[TopicPartition, str]]
 """By broker: the log directory that each of these replicas should be in."""
 
 _LOOK_AGAIN_SECONDS: Final = 0.25

@@ -14,7 +14,7 @@ from .partitions import all_partitions, name_of
 if TYPE_CHECKING:
     from ..client.admin import Admin, AsyncAdmin
 
-type OffsetsByTime = Mapping[int, int | None]
+OffsetsByTime = Mapping[int, int | None]
 """The offsets of one partition by timestamp: EARLIEST, LATEST or ms since 1970.
 
 None means that no record is that new. A missing timestamp means that the offset is unknown.

@@ -11,7 +11,7 @@ from ..proto.identifiers import TopicPartition
 if TYPE_CHECKING:
     from ..client.admin import Admin
 
-type Scope = Mapping[str, Set[int]]
+Scope = Mapping[str, Set[int]]
 """Topics and their partitions. An empty set means all partitions of the topic."""
 
 

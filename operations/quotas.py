@@ -13,7 +13,7 @@ from ..proto.errors import KafkaConfigurationError
 if TYPE_CHECKING:
     from ..client.admin.security import ClientQuota
 
-type Entity = Mapping[str, str | None]
+Entity = Mapping[str, str | None]
 """Whom a quota is for, as in `ClientQuota.entity`."""
 
 _ENTITY_WORDS: Final = {"user": "user", "client-id": "client id", "ip": "address"}

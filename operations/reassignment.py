@@ -16,7 +16,7 @@ from ..client.structs import PartitionInfo
 from ..proto.errors import InvalidReplicationAssignmentError
 from ..proto.identifiers import TopicPartition
 
-type Assignment = dict[TopicPartition, list[int]]
+Assignment = dict[TopicPartition, list[int]]
 """The replicas of partitions. The first one is the preferred leader."""
 
 _PASSES_MAX: Final = 100

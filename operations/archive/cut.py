@@ -40,7 +40,7 @@ class LogCut(NamedTuple):
         return self._replace(start=start, stable=max(start, self.stable))
 
 
-type Logs = dict[TopicPartition, LogCut]
+Logs = dict[TopicPartition, LogCut]
 """Only the partitions that can be read."""
 
 

@@ -11,7 +11,8 @@ if TYPE_CHECKING:
     from ...client.admin import AsyncAdmin
     from .restored import Restored
 
-type ShareRow = tuple[str, int, int, list[list[int]]]
+# Not a `type` statement, which the manifest's reader would not look into.
+ShareRow = tuple[str, int, int, list[list[int]]]
 """Topic, partition, start offset, and the fields of each `ShareRange`."""
 
 

@@ -8,7 +8,7 @@ from ...faults.seen_request import SeenRequest
 from ..bad_record import VALUES, BadRecord
 
 Cause = FaultRule | BadRecord
-type Trial = tuple[Cause, ...]
+Trial = tuple[Cause, ...]
 """The faults of one run."""
 
 REFUSAL: Final = "UNKNOWN_SERVER_ERROR"

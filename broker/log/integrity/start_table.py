@@ -110,7 +110,7 @@ class LogFacts:
     has_overlap: bool = False  # a segment begins inside the range of a current summary
 
 
-type Facts = FolderFacts | SegmentFacts | FrontFacts | DamageFacts | LogFacts
+Facts = FolderFacts | SegmentFacts | FrontFacts | DamageFacts | LogFacts
 
 
 def decide(facts: Facts) -> Verdict:
