@@ -137,7 +137,7 @@ def test_a_running_kafka_notices_nothing(kafka: ApacheKafka, tmp_path: Path) -> 
 async def test_kafka_answers_as_the_table_says(kafka: ApacheKafka) -> None:
     names = {tuple(strange.topic.items()): f"topic-{uuid.uuid4().hex}" for strange in STRANGE.values()}
     for config, name in names.items():
-        create_topic(kafka.servers, name, 1, **dict(config))
+        await asyncio.to_thread(create_topic, kafka.servers, name, 1, **dict(config))
 
     responses, expected = {}, {}
     async with KafkaClient.connect(*kafka.addresses[1]) as client:
