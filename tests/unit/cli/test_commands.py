@@ -15,7 +15,7 @@ ROOT: Any = typer.main.get_command(app)
 def parsed(line: str) -> tuple[str, dict[str, Any]]:
     """Returns the command that would run, and its arguments."""
     command, words = ROOT, line.split()
-    context = typer.Context(ROOT, info_name="klamm", resilient_parsing=True)
+    context = typer.Context(ROOT, info_name="klamm", resilient_parsing=True, **ROOT.context_settings)
     while isinstance(command, Commands):
         name, command, words = command.resolve_command(context, words)
         context = command.make_context(name, list(words), context, resilient_parsing=True)
