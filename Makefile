@@ -5,7 +5,7 @@ PYTHON ?= $(shell $(PREFERRED_PYTHON) -c '' 2>/dev/null && echo $(PREFERRED_PYTH
 VENV ?= .venv
 BIN := $(VENV)/bin
 
-.PHONY: help dev compile cluster-up cluster-down cluster-status cluster-clean demo-failover
+.PHONY: help dev compile compiled-modules cluster-up cluster-down cluster-status cluster-clean demo-failover
 .PHONY: test test-all check simulate chaos disasters bench proto messages pages docs pictures site wheels clean
 .PHONY: check-types check-style check-layers check-platforms check-proto check-messages
 
@@ -56,7 +56,11 @@ $(VENV)/.dev: pyproject.toml | $(BIN)/python
 
 dev: $(VENV)/.dev  ## install all tools and test libraries into .venv
 
-compile: $(VENV)/.run  ## compile the loops over records, if they have changed and there is a C compiler
+# The compiler needs none of the dependencies, so it runs while they are installed.
+compile: | $(BIN)/python  ## compile the loops over records, if they have changed and there is a C compiler
+	@$(MAKE) --silent --jobs 2 $(VENV)/.run compiled-modules
+
+compiled-modules:
 	@$(BIN)/python -P compiled/build.py
 
 cluster-up: compile  ## start a cluster with 3 controllers and 3 brokers; UP_OPTIONS="--kafka-port 19092" passes options to `klamm up`
