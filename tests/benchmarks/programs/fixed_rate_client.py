@@ -5,10 +5,12 @@
 Each prints "ready" and waits for a line. A record contains the time at which it was due, by the monotonic clock that
 all processes share, so a late send does not hide a stall. COUNT records count, after those of the first second.
 The producer prints its own longest delay. The consumer prints the median, the 99th and the 99.9th percentile of the
-records' ages. All are in milliseconds.
+records' ages, and then the median of each second's highest age. All are in milliseconds.
 """
 
+import itertools
 import random
+import statistics
 import struct
 import sys
 import time
@@ -70,8 +72,10 @@ def receive(connection: dict[str, str], topic: str, count: int, rate: int) -> No
             (due,) = DUE.unpack_from(value)
             arrivals.append((due, time.monotonic()))
     consumer.close()
-    ages = sorted(arrived - due for due, arrived in sorted(arrivals)[rate:])
-    print(*(1000 * ages[min(count - 1, int(fraction * count))] for fraction in (0.5, 0.99, 0.999)))
+    ages = [1000 * (arrived - due) for due, arrived in sorted(arrivals)[rate:]]
+    usual_peak = statistics.median(map(max, itertools.batched(ages, rate, strict=False)))
+    ages.sort()
+    print(*(ages[min(count - 1, int(fraction * count))] for fraction in (0.5, 0.99, 0.999)), usual_peak)
 
 
 def _wait_for_start() -> None:

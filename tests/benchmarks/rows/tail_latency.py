@@ -5,6 +5,9 @@ partitions of one broker. A record's latency lasts from the time at which it was
 record must arrive. A *neighbour* causes the other work, over plain sockets. It repeats every few seconds what really
 happens about once a minute, so the 99th percentile is that of a bad minute.
 
+The high percentiles come from the neighbour's one worst round, so a single slow sync can multiply them. The median of
+each second's longest wait shows what a round usually costs, and varies less.
+
 The rows share a cluster, and leave their topics and groups for the next row. The first row repeats the traffic until
 its median has settled.
 """
@@ -24,9 +27,10 @@ MEDIAN: Final = "median"
 P99: Final = "99th percentile"
 P999: Final = "99.9th percentile"
 PERCENTILES: Final = (MEDIAN, P99, P999)
+USUAL_PEAK: Final = "longest wait in a usual second"
 
 RECORDS_PER_SECOND: Final = 2000
-SECONDS: Final = 5
+SECONDS: Final = 11
 LEAD_IN_SECONDS: Final = 1
 """The records of this time do not count (programs/fixed_rate_client.py)."""
 WARM_UP_RUN_SECONDS: Final = 2
@@ -116,7 +120,7 @@ def _measure(work: Work, neighbour: _Neighbour | None) -> Iterator[Sample]:
         samples.append(Sample("processor time", busy, "% of a core"))
 
     latencies, (delay,) = _traffic(work, seconds, meanwhile)
-    for name, latency in zip(PERCENTILES, latencies, strict=True):
+    for name, latency in zip((*PERCENTILES, USUAL_PEAK), latencies, strict=True):
         yield Sample(name, latency, "ms")
     yield Sample("producer's longest delay", delay, "ms")
     yield from samples
