@@ -28,42 +28,36 @@ async def other_tasks_end():
             await asyncio.wait(others)
 
 
-def test_a_cancel_scope_does_not_interrupt_the_close(cluster):
-    async def main():
-        servers = {"bootstrap_servers": cluster.bootstrap_servers}
-        with anyio.CancelScope() as scope:
-            async with (
-                AsyncAdmin(**servers) as admin,
-                AsyncProducer(linger_ms=60_000, **servers) as producer,
-                AsyncConsumer("orders", group_id="g", **servers) as orders,
-            ):
-                await admin.list_topics()
-                await orders.getone()
-                future = await producer.send("orders", b"result")
-                await orders.getone()
-                scope.cancel()
-                await asyncio.Event().wait()
-        assert scope.cancelled_caught
-        assert future.succeeded()
-        await other_tasks_end()
-
-    asyncio.run(main())
+async def test_a_cancel_scope_does_not_interrupt_the_close(cluster):
+    servers = {"bootstrap_servers": cluster.bootstrap_servers}
+    with anyio.CancelScope() as scope:
+        async with (
+            AsyncAdmin(**servers) as admin,
+            AsyncProducer(linger_ms=60_000, **servers) as producer,
+            AsyncConsumer("orders", group_id="g", **servers) as orders,
+        ):
+            await admin.list_topics()
+            await orders.getone()
+            future = await producer.send("orders", b"result")
+            await orders.getone()
+            scope.cancel()
+            await asyncio.Event().wait()
+    assert scope.cancelled_caught
+    assert future.succeeded()
+    await other_tasks_end()
     assert cluster.groups.offsets["g", "orders", 0][0] == 1
     assert has_left(cluster)
 
 
 @pytest.mark.parametrize("steps", [1, 2, 4, 8])
-def test_a_close_that_is_cancelled_again_and_again_ends_in_the_background(cluster, steps):
-    async def main():
-        orders = AsyncConsumer("orders", group_id="g", bootstrap_servers=cluster.bootstrap_servers)
-        await orders.start()
-        await orders.getone()
-        closing = asyncio.create_task(orders.close())
-        for _ in range(steps):
-            await asyncio.sleep(0)
-        for _ in iter(closing.cancel, False):
-            await asyncio.sleep(0)
-        await other_tasks_end()
-
-    asyncio.run(main())
+async def test_a_close_that_is_cancelled_again_and_again_ends_in_the_background(cluster, steps):
+    orders = AsyncConsumer("orders", group_id="g", bootstrap_servers=cluster.bootstrap_servers)
+    await orders.start()
+    await orders.getone()
+    closing = asyncio.create_task(orders.close())
+    for _ in range(steps):
+        await asyncio.sleep(0)
+    for _ in iter(closing.cancel, False):
+        await asyncio.sleep(0)
+    await other_tasks_end()
     assert has_left(cluster)

@@ -27,18 +27,15 @@ type Body = Callable[[FakeCluster, AsyncConsumer], Awaitable[None]]
 ORDERS = TopicPartition("orders", 0)
 
 
-def run(body: Body, *topics: str, partitions: int = 1, records: int = 0, **arguments: Any) -> None:
-    async def main() -> None:
-        async with FakeCluster() as cluster:
-            cluster.create_topic("orders", partitions)
-            for partition in range(partitions):
-                fill(cluster, partition, records)
-            arguments.setdefault("auto_offset_reset", "earliest")
-            consumer = AsyncConsumer(*topics, bootstrap_servers=cluster.bootstrap_servers, **arguments)
-            async with asyncio.timeout(30), consumer:
-                await body(cluster, consumer)
-
-    asyncio.run(main())
+async def run(body: Body, *topics: str, partitions: int = 1, records: int = 0, **arguments: Any) -> None:
+    async with FakeCluster() as cluster:
+        cluster.create_topic("orders", partitions)
+        for partition in range(partitions):
+            fill(cluster, partition, records)
+        arguments.setdefault("auto_offset_reset", "earliest")
+        consumer = AsyncConsumer(*topics, bootstrap_servers=cluster.bootstrap_servers, **arguments)
+        async with asyncio.timeout(30), consumer:
+            await body(cluster, consumer)
 
 
 async def read(consumer: AsyncConsumer, count: int, **arguments: Any) -> list[ConsumerRecord]:
@@ -50,7 +47,7 @@ async def read(consumer: AsyncConsumer, count: int, **arguments: Any) -> list[Co
     return found
 
 
-def test_reads_all_partitions_of_its_topics_in_order() -> None:
+async def test_reads_all_partitions_of_its_topics_in_order() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         records = await read(consumer, 300)
         for partition in range(3):
@@ -61,19 +58,19 @@ def test_reads_all_partitions_of_its_topics_in_order() -> None:
         assert (first.serialized_key_size, first.leader_epoch, first.timestamp_type) == (1, 0, 0)
         assert consumer.assignment() == {TopicPartition("orders", partition) for partition in range(3)}
 
-    run(body, "orders", partitions=3, records=100)
+    await run(body, "orders", partitions=3, records=100)
 
 
 @pytest.mark.parametrize("compression", ["gzip", "snappy", "lz4", "zstd"])
-def test_compression(compression: str) -> None:
+async def test_compression(compression: str) -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         fill(cluster, 0, 50, compression=compression)
         assert offsets(await read(consumer, 50)) == list(range(50))
 
-    run(body, "orders")
+    await run(body, "orders")
 
 
-def test_poll_gives_no_more_than_asked_for() -> None:
+async def test_poll_gives_no_more_than_asked_for() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found: list[int] = []
         while len(found) < 40:
@@ -82,10 +79,10 @@ def test_poll_gives_no_more_than_asked_for() -> None:
             found += offsets([record for records in polled.values() for record in records])
         assert found == list(range(40))
 
-    run(body, "orders", records=40)
+    await run(body, "orders", records=40)
 
 
-def test_a_fetch_has_no_more_partitions_than_brokers_take(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_fetch_has_no_more_partitions_than_brokers_take(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_stream, "PARTITIONS_PER_REQUEST_MAX", 2)
 
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
@@ -93,10 +90,10 @@ def test_a_fetch_has_no_more_partitions_than_brokers_take(monkeypatch: pytest.Mo
         sizes = [len(request.partitions) for request in cluster.requests if isinstance(request, FetchRequest)]
         assert max(sizes) == 2
 
-    run(body, "orders", partitions=7, records=10)
+    await run(body, "orders", partitions=7, records=10)
 
 
-def test_after_a_record_only_its_partition_is_named_again() -> None:
+async def test_after_a_record_only_its_partition_is_named_again() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await read(consumer, 9)
         for _ in range(3):
@@ -106,10 +103,10 @@ def test_after_a_record_only_its_partition_is_named_again() -> None:
         named = [(entry.partition, entry.fetch_offset) for request in fetches for entry in request.partitions]
         assert len(named) == len(set(named))
 
-    run(body, "orders", partitions=9, records=1)
+    await run(body, "orders", partitions=9, records=1)
 
 
-def test_a_seek_or_a_resume_does_not_wait_for_the_fetch_of_other_partitions() -> None:
+async def test_a_seek_or_a_resume_does_not_wait_for_the_fetch_of_other_partitions() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await read(consumer, 6)
         consumer.seek(ORDERS, 0)
@@ -123,10 +120,10 @@ def test_a_seek_or_a_resume_does_not_wait_for_the_fetch_of_other_partitions() ->
         consumer.resume(ORDERS)
         assert offsets(await read(consumer, 1)) == [1]
 
-    run(body, "orders", partitions=6, records=1, fetch_max_wait_ms=20_000)
+    await run(body, "orders", partitions=6, records=1, fetch_max_wait_ms=20_000)
 
 
-def test_a_loop_in_which_the_consumer_is_closed_ends() -> None:
+async def test_a_loop_in_which_the_consumer_is_closed_ends() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found = []
         async for record in consumer:
@@ -135,19 +132,19 @@ def test_a_loop_in_which_the_consumer_is_closed_ends() -> None:
                 await consumer.close()
         assert found == [0, 1, 2]
 
-    run(body, "orders", records=40)
+    await run(body, "orders", records=40)
 
 
-def test_latest_begins_at_the_end() -> None:
+async def test_latest_begins_at_the_end() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert await consumer.position(ORDERS) == 20
         fill(cluster, 0, 5)
         assert offsets(await read(consumer, 5)) == list(range(20, 25))
 
-    run(body, "orders", records=20, auto_offset_reset="latest")
+    await run(body, "orders", records=20, auto_offset_reset="latest")
 
 
-def test_seek_into_the_middle_of_a_batch() -> None:
+async def test_seek_into_the_middle_of_a_batch() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 17)
@@ -159,11 +156,11 @@ def test_seek_into_the_middle_of_a_batch() -> None:
         consumer.seek_to_beginning(ORDERS)
         assert offsets(await read(consumer, 1, max_records=1)) == [0]
 
-    run(body, records=30)
+    await run(body, records=30)
 
 
 @pytest.mark.parametrize("turns", range(5))
-def test_a_seek_holds_while_the_offset_to_begin_at_is_looked_up(turns: int) -> None:
+async def test_a_seek_holds_while_the_offset_to_begin_at_is_looked_up(turns: int) -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await consumer.partitions_for("orders")
         consumer.assign([ORDERS])
@@ -172,11 +169,11 @@ def test_a_seek_holds_while_the_offset_to_begin_at_is_looked_up(turns: int) -> N
         consumer.seek(ORDERS, 5)
         assert offsets(await read(consumer, 95)) == list(range(5, 100))
 
-    run(body, records=100, auto_offset_reset="latest", max_partition_fetch_bytes=1)
+    await run(body, records=100, auto_offset_reset="latest", max_partition_fetch_bytes=1)
 
 
 @pytest.mark.job("slow")
-def test_an_answer_to_a_fetch_of_an_earlier_assignment_is_late() -> None:
+async def test_an_answer_to_a_fetch_of_an_earlier_assignment_is_late() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 10)
@@ -193,10 +190,10 @@ def test_an_answer_to_a_fetch_of_an_earlier_assignment_is_late() -> None:
         cluster.brokers[0].resume()
         assert offsets(await read(consumer, 13)) == list(range(2, 15))
 
-    run(body, records=10, fetch_max_wait_ms=10_000)
+    await run(body, records=10, fetch_max_wait_ms=10_000)
 
 
-def test_position_follows_the_iteration_record_by_record() -> None:
+async def test_position_follows_the_iteration_record_by_record() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         expected = 0
         async for record in consumer:
@@ -209,20 +206,20 @@ def test_position_follows_the_iteration_record_by_record() -> None:
             if expected == 100:
                 break
 
-    run(body, "orders", records=100)
+    await run(body, "orders", records=100)
 
 
 @pytest.mark.job("slow")
-def test_iteration_ends_after_consumer_timeout_ms() -> None:
+async def test_iteration_ends_after_consumer_timeout_ms() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await until(lambda: consumer._core.fetched.has_data())  # connecting may take longer than that
         assert [record.offset async for record in consumer] == list(range(10))
 
-    run(body, "orders", records=10, consumer_timeout_ms=200)
+    await run(body, "orders", records=10, consumer_timeout_ms=200)
 
 
 @pytest.mark.job("slow")
-def test_pause_and_resume() -> None:
+async def test_pause_and_resume() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         one = TopicPartition("orders", 1)
         consumer.pause(one)
@@ -232,11 +229,11 @@ def test_pause_and_resume() -> None:
         consumer.resume(one)
         assert {record.partition for record in await read(consumer, 20)} == {1}
 
-    run(body, "orders", partitions=2, records=20)
+    await run(body, "orders", partitions=2, records=20)
 
 
 @pytest.mark.job("slow")
-def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
+async def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found = []
         await until(lambda: consumer._core.fetched.has_data())
@@ -248,10 +245,10 @@ def test_a_pause_while_iterating_holds_from_the_next_record_on() -> None:
         consumer.resume(ORDERS)
         assert [record.offset async for record in consumer] == list(range(1, 10))
 
-    run(body, "orders", records=10, consumer_timeout_ms=1_000)
+    await run(body, "orders", records=10, consumer_timeout_ms=1_000)
 
 
-def test_what_is_fetched_of_paused_partitions_leaves_room_for_the_others() -> None:
+async def test_what_is_fetched_of_paused_partitions_leaves_room_for_the_others() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         others = [TopicPartition("orders", number) for number in range(1, 4)]
         consumer.assign(others)
@@ -262,10 +259,10 @@ def test_what_is_fetched_of_paused_partitions_leaves_room_for_the_others() -> No
         consumer.assign([ORDERS, *others])
         assert offsets(await read(consumer, 100)) == list(range(100))
 
-    run(body, partitions=4, records=100, fetch_max_bytes=1_000, max_partition_fetch_bytes=1_000)
+    await run(body, partitions=4, records=100, fetch_max_bytes=1_000, max_partition_fetch_bytes=1_000)
 
 
-def test_no_partition_waits_for_the_backlog_of_another() -> None:
+async def test_no_partition_waits_for_the_backlog_of_another() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         partitions = [TopicPartition("orders", number) for number in range(3)]
         for partition in partitions:
@@ -276,10 +273,10 @@ def test_no_partition_waits_for_the_backlog_of_another() -> None:
             found |= set(await consumer.poll(10_000))
         assert found == set(partitions)
 
-    run(body, partitions=3, records=100, fetch_max_bytes=1)
+    await run(body, partitions=3, records=100, fetch_max_bytes=1)
 
 
-def test_a_consumer_that_is_closed_looks_no_more_for_a_leader() -> None:
+async def test_a_consumer_that_is_closed_looks_no_more_for_a_leader() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.move_leader("orders", 0, to=None)
         consumer.assign([ORDERS])
@@ -291,10 +288,10 @@ def test_a_consumer_that_is_closed_looks_no_more_for_a_leader() -> None:
         await until(lambda: metadata._task is None or metadata._task.done())
         assert not consumer._core.cluster.channels._channels, "it has connected again, and would stay connected"
 
-    run(body)
+    await run(body)
 
 
-def test_offsets_by_name_and_by_time() -> None:
+async def test_offsets_by_name_and_by_time() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         one = TopicPartition("orders", 1)
         assert await consumer.beginning_offsets([ORDERS, one]) == {ORDERS: 0, one: 0}
@@ -308,11 +305,11 @@ def test_offsets_by_name_and_by_time() -> None:
         with pytest.raises(KafkaError, match="must be milliseconds since 1970"):
             await consumer.offsets_for_times({ORDERS: -1})
 
-    run(body, partitions=2, records=20)
+    await run(body, partitions=2, records=20)
 
 
 @pytest.mark.job("slow")
-def test_a_missing_topic_is_logged_once_and_read_when_it_is_there(
+async def test_a_missing_topic_is_logged_once_and_read_when_it_is_there(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(consumer_core, "_MISSING_WARNING_DELAY_MS", 0)
@@ -324,12 +321,12 @@ def test_a_missing_topic_is_logged_once_and_read_when_it_is_there(
         fill(cluster, 0, 1, topic="ordres")
         assert await consumer.poll(20_000)
 
-    run(body, "ordres")
+    await run(body, "ordres")
     warnings = [record.getMessage() for record in caplog.records if "subscribed_topic_missing" in record.getMessage()]
     assert len(warnings) == 1 and "topic=ordres error=UNKNOWN_TOPIC_OR_PARTITION" in warnings[0]
 
 
-def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
+async def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.hidden_topics.add("orders")
         refused = pytest.raises(TopicAuthorizationFailedError, match="topic 'orders': not allowed")
@@ -346,11 +343,11 @@ def test_a_topic_that_may_not_be_read_does_not_look_like_an_empty_one() -> None:
         cluster.hidden_topics.clear()  # it now gets the permission, and the program has not given up
         assert await consumer.poll(20_000)
 
-    run(body, records=1)
+    await run(body, records=1)
 
 
 @pytest.mark.job("slow")
-def test_neither_lost_nor_doubled_while_leaders_move_and_die() -> None:
+async def test_neither_lost_nor_doubled_while_leaders_move_and_die() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         found: list[ConsumerRecord] = []
 
@@ -376,11 +373,11 @@ def test_neither_lost_nor_doubled_while_leaders_move_and_die() -> None:
         for partition in range(3):
             assert offsets([r for r in found if r.partition == partition]) == list(range(200))
 
-    run(body, "orders", partitions=3)
+    await run(body, "orders", partitions=3)
 
 
 @pytest.mark.job("slow")
-def test_a_hung_leader_is_left_once_another_leads() -> None:
+async def test_a_hung_leader_is_left_once_another_leads() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert len(await read(consumer, 10)) == 10
         cluster.brokers[0].pause()
@@ -389,11 +386,11 @@ def test_a_hung_leader_is_left_once_another_leads() -> None:
         assert offsets(await read(consumer, 5)) == list(range(10, 15))
         cluster.brokers[0].resume()
 
-    run(body, "orders", records=10, fetch_max_wait_ms=50)
+    await run(body, "orders", records=10, fetch_max_wait_ms=50)
 
 
 @pytest.mark.parametrize(("reset", "expected"), [("earliest", 10), ("latest", 30)])
-def test_an_offset_out_of_range_is_reset(reset: str, expected: int) -> None:
+async def test_an_offset_out_of_range_is_reset(reset: str, expected: int) -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.partition("orders").log_start_offset = 10
         consumer.assign([ORDERS])
@@ -403,10 +400,10 @@ def test_an_offset_out_of_range_is_reset(reset: str, expected: int) -> None:
                 await consumer.poll(20, max_records=1)
         assert await consumer.position(ORDERS) - expected in (0, 1)
 
-    run(body, records=30, auto_offset_reset=reset)
+    await run(body, records=30, auto_offset_reset=reset)
 
 
-def test_an_offset_out_of_range_is_an_error_where_nothing_resets_it() -> None:
+async def test_an_offset_out_of_range_is_an_error_where_nothing_resets_it() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 99)
@@ -415,10 +412,10 @@ def test_an_offset_out_of_range_is_an_error_where_nothing_resets_it() -> None:
         consumer.seek(ORDERS, 5)
         assert offsets(await read(consumer, 5)) == [5, 6, 7, 8, 9]
 
-    run(body, records=10, auto_offset_reset="none")
+    await run(body, records=10, auto_offset_reset="none")
 
 
-def test_kip_320_a_log_truncated_below_what_was_read_is_noticed() -> None:
+async def test_kip_320_a_log_truncated_below_what_was_read_is_noticed() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert len(await read(consumer, 30)) == 30
         partition = cluster.partition("orders")
@@ -427,10 +424,10 @@ def test_kip_320_a_log_truncated_below_what_was_read_is_noticed() -> None:
         fill(cluster, 0, 20)
         assert offsets(await read(consumer, 20)) == list(range(20, 40))
 
-    run(body, "orders", records=30, fetch_max_wait_ms=50)
+    await run(body, "orders", records=30, fetch_max_wait_ms=50)
 
 
-def test_kip_320_a_log_truncated_below_what_was_read_is_an_error_where_nothing_resets_it() -> None:
+async def test_kip_320_a_log_truncated_below_what_was_read_is_an_error_where_nothing_resets_it() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
@@ -441,10 +438,10 @@ def test_kip_320_a_log_truncated_below_what_was_read_is_an_error_where_nothing_r
         with pytest.raises(OffsetOutOfRangeError, match="truncated to offset 20"):
             await read(consumer, 1)
 
-    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
+    await run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
 
 
-def test_kip_320_a_seek_with_an_epoch_notices_that_the_record_before_is_lost() -> None:
+async def test_kip_320_a_seek_with_an_epoch_notices_that_the_record_before_is_lost() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.partition("orders").truncate_to(20)
         cluster.metadata_offset += 1
@@ -458,11 +455,11 @@ def test_kip_320_a_seek_with_an_epoch_notices_that_the_record_before_is_lost() -
         with pytest.raises(KafkaError, match="the leader epoch must be"):
             consumer.seek(ORDERS, 0, leader_epoch=-1)
 
-    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
+    await run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
 
 
 @pytest.mark.parametrize("elections", [0, 2])
-def test_a_recreated_topic_is_read_from_its_start(elections: int) -> None:
+async def test_a_recreated_topic_is_read_from_its_start(elections: int) -> None:
     # Neither an offset nor a leader epoch of the old topic means anything in the new one.
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         for _ in range(elections):
@@ -476,10 +473,10 @@ def test_a_recreated_topic_is_read_from_its_start(elections: int) -> None:
         assert offsets(await read(consumer, 49)) == [*range(1, 30), *range(20)], "what was fetched comes first"
         assert await consumer.position(ORDERS) == 20
 
-    run(body, "orders", fetch_max_wait_ms=50)
+    await run(body, "orders", fetch_max_wait_ms=50)
 
 
-def test_a_seek_back_to_a_record_of_the_old_topic_skips_none_of_the_new_one() -> None:
+async def test_a_seek_back_to_a_record_of_the_old_topic_skips_none_of_the_new_one() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert offsets(await read(consumer, 3, max_records=3)) == [0, 1, 2]
         cluster.create_topic("orders")
@@ -488,10 +485,10 @@ def test_a_seek_back_to_a_record_of_the_old_topic_skips_none_of_the_new_one() ->
         consumer.seek(ORDERS, 2)
         assert offsets(await read(consumer, 1, max_records=1)) == [0]
 
-    run(body, "orders", records=10, fetch_max_wait_ms=50)
+    await run(body, "orders", records=10, fetch_max_wait_ms=50)
 
 
-def test_a_partition_with_a_lasting_error_does_not_starve_the_others() -> None:
+async def test_a_partition_with_a_lasting_error_does_not_starve_the_others() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.create_topic("other")
         consumer.assign([TopicPartition("other", 0), ORDERS])
@@ -504,10 +501,10 @@ def test_a_partition_with_a_lasting_error_does_not_starve_the_others() -> None:
                 records += (await consumer.poll(timeout_ms=10, max_records=1)).get(ORDERS, [])
         assert offsets(records) == [0, 1, 2]
 
-    run(body, records=3, auto_offset_reset="none")
+    await run(body, records=3, auto_offset_reset="none")
 
 
-def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> None:
+async def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
@@ -516,10 +513,10 @@ def test_a_running_consumer_reads_a_recreated_topic_from_its_first_record() -> N
         fill(cluster, 0, 40)
         assert offsets(await read(consumer, 40)) == list(range(40))
 
-    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="latest")
+    await run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="latest")
 
 
-def test_a_running_consumer_does_not_repeat_the_history_of_a_promoted_standby() -> None:
+async def test_a_running_consumer_does_not_repeat_the_history_of_a_promoted_standby() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         assert len(await read(consumer, 30)) == 30
@@ -531,10 +528,10 @@ def test_a_running_consumer_does_not_repeat_the_history_of_a_promoted_standby() 
         consumer.seek(ORDERS, 30)
         assert offsets(await read(consumer, 10)) == list(range(30, 40))
 
-    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="earliest")
+    await run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="earliest")
 
 
-def test_a_recreated_topic_is_an_error_without_an_offset_reset() -> None:
+async def test_a_recreated_topic_is_an_error_without_an_offset_reset() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         consumer.seek(ORDERS, 0)
@@ -547,10 +544,10 @@ def test_a_recreated_topic_is_an_error_without_an_offset_reset() -> None:
         consumer.seek(ORDERS, 5)
         assert offsets(await read(consumer, 15)) == list(range(5, 20))
 
-    run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
+    await run(body, records=30, fetch_max_wait_ms=50, auto_offset_reset="none")
 
 
-def test_a_reset_that_failed_is_tried_again_once_its_error_was_raised(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_reset_that_failed_is_tried_again_once_its_error_was_raised(monkeypatch: pytest.MonkeyPatch) -> None:
     failures = [InvalidRequestError("once"), InvalidRequestError("twice")]
 
     async def fails_first(*given: Any, **named: Any) -> None:
@@ -566,10 +563,10 @@ def test_a_reset_that_failed_is_tried_again_once_its_error_was_raised(monkeypatc
         assert offsets(await read(consumer, 10)) == list(range(10))
 
     monkeypatch.setattr(fetcher, "look_up_offsets", fails_first)
-    run(body, records=10)
+    await run(body, records=10)
 
 
-def test_a_damaged_batch_is_named_after_all_before_it_was_given() -> None:
+async def test_a_damaged_batch_is_named_after_all_before_it_was_given() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         batch = cluster.partition("orders").batches[1]
         batch.data = batch.data[:-3] + bytes([batch.data[-3] ^ 1]) + batch.data[-2:]
@@ -580,10 +577,10 @@ def test_a_damaged_batch_is_named_after_all_before_it_was_given() -> None:
         consumer.seek(ORDERS, 20)
         assert offsets(await read(consumer, 10)) == list(range(20, 30))
 
-    run(body, "orders", records=30)
+    await run(body, "orders", records=30)
 
 
-def test_records_that_no_replica_has_intact_are_reported_and_asked_for_again() -> None:
+async def test_records_that_no_replica_has_intact_are_reported_and_asked_for_again() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.fetch_faults.append((ErrorCode.CORRUPT_MESSAGE, 1))
         consumer.assign([ORDERS])
@@ -592,10 +589,10 @@ def test_records_that_no_replica_has_intact_are_reported_and_asked_for_again() -
         assert raised.value.topic_partition == ORDERS
         assert offsets(await read(consumer, 10)) == list(range(10))
 
-    run(body, records=10)
+    await run(body, records=10)
 
 
-def test_what_cannot_be_deserialized_stays_and_may_be_skipped() -> None:
+async def test_what_cannot_be_deserialized_stays_and_may_be_skipped() -> None:
     def only_small(value: bytes | None) -> int:
         number = int(value or b"")
         if number == 13:
@@ -609,10 +606,10 @@ def test_what_cannot_be_deserialized_stays_and_may_be_skipped() -> None:
         consumer.seek(ORDERS, 14)
         assert offsets(await read(consumer, 6)) == list(range(14, 20))
 
-    run(body, "orders", records=20, value_deserializer=only_small)
+    await run(body, "orders", records=20, value_deserializer=only_small)
 
 
-def test_a_topic_and_partitions_that_appear_later_are_read_from_their_beginning() -> None:
+async def test_a_topic_and_partitions_that_appear_later_are_read_from_their_beginning() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.subscribe(["late"])
         assert await consumer.poll(50) == {}
@@ -624,11 +621,11 @@ def test_a_topic_and_partitions_that_appear_later_are_read_from_their_beginning(
         assert consumer.subscription() == {"late"}
         assert len(partitions) == 1
 
-    run(body)
+    await run(body)
 
 
 @pytest.mark.job("slow")
-def test_a_pattern_finds_a_topic_that_is_made_later() -> None:
+async def test_a_pattern_finds_a_topic_that_is_made_later() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.subscribe(pattern="late")
         assert consumer._core is not None
@@ -637,19 +634,19 @@ def test_a_pattern_finds_a_topic_that_is_made_later() -> None:
         cluster.create_topic("late")
         await until(lambda: consumer.assignment() == {("late", 0)})
 
-    run(body, metadata_max_age_ms=100)
+    await run(body, metadata_max_age_ms=100)
 
 
-def test_a_pattern_finds_its_topics_though_others_were_asked_for_just_now() -> None:
+async def test_a_pattern_finds_its_topics_though_others_were_asked_for_just_now() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         assert await consumer.partitions_for("other") is None
         consumer.subscribe(pattern="ord")
         await until(lambda: consumer.assignment() == {ORDERS})
 
-    run(body)
+    await run(body)
 
 
-def test_a_seek_to_the_beginning_does_not_wait_for_a_partition_without_a_leader() -> None:
+async def test_a_seek_to_the_beginning_does_not_wait_for_a_partition_without_a_leader() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS, ("no such topic", 0)])
         for _ in range(2):
@@ -660,11 +657,11 @@ def test_a_seek_to_the_beginning_does_not_wait_for_a_partition_without_a_leader(
             assert found == [0, 1, 2]
             consumer.seek_to_beginning(ORDERS)
 
-    run(body, records=3)
+    await run(body, records=3)
 
 
 @pytest.mark.job("slow")
-def test_a_partition_without_a_leader_is_asked_for_ever_more_seldom_though_others_are_read() -> None:
+async def test_a_partition_without_a_leader_is_asked_for_ever_more_seldom_though_others_are_read() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         cluster.create_topic("other")
         consumer.assign([ORDERS, ("other", 0)])
@@ -678,10 +675,10 @@ def test_a_partition_without_a_leader_is_asked_for_ever_more_seldom_though_other
             count += sum(map(len, (await consumer.poll(1000)).values()))
         assert count
 
-    run(body, records=1)
+    await run(body, records=1)
 
 
-def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -> None:
+async def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -> None:
     """There is a gap in the offsets before the record, as compaction leaves one."""
 
     def refuse_eight(value: bytes) -> int:
@@ -700,12 +697,12 @@ def test_after_an_error_of_a_deserializer_the_position_is_that_of_the_record() -
         consumer.seek(ORDERS, 9)
         assert offsets(await read(consumer, 1)) == [9]
 
-    run(body, records=1, value_deserializer=refuse_eight, max_poll_records=1)
+    await run(body, records=1, value_deserializer=refuse_eight, max_poll_records=1)
 
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("refused_first", [True, False])
-def test_a_deserializer_error_is_raised_though_another_partition_has_more(refused_first: bool) -> None:
+async def test_a_deserializer_error_is_raised_though_another_partition_has_more(refused_first: bool) -> None:
     def refuse_5000(value: bytes) -> int:
         if value == b"5000":
             raise ValueError("not to be read")
@@ -730,10 +727,10 @@ def test_a_deserializer_error_is_raised_though_another_partition_has_more(refuse
         found += await read(consumer, 1000 - len(found))
         assert offsets(found) == list(range(1000))
 
-    run(body, partitions=2, value_deserializer=refuse_5000, max_partition_fetch_bytes=1)
+    await run(body, partitions=2, value_deserializer=refuse_5000, max_partition_fetch_bytes=1)
 
 
-def test_a_poll_that_is_called_off_takes_nothing_from_another() -> None:
+async def test_a_poll_that_is_called_off_takes_nothing_from_another() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         core = consumer._core
@@ -748,10 +745,10 @@ def test_a_poll_that_is_called_off_takes_nothing_from_another() -> None:
         await asyncio.gather(waiting, return_exceptions=True)
         assert await consumer.position(ORDERS) == 10
 
-    run(body, records=10)
+    await run(body, records=10)
 
 
-def test_a_poll_that_waits_for_nothing_lets_others_run() -> None:
+async def test_a_poll_that_waits_for_nothing_lets_others_run() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         consumer.assign([ORDERS])
         found: list[int] = []
@@ -761,10 +758,10 @@ def test_a_poll_that_waits_for_nothing_lets_others_run() -> None:
                 break
         assert found == list(range(10))
 
-    run(body, records=10)
+    await run(body, records=10)
 
 
-def test_misuse_is_named() -> None:
+async def test_misuse_is_named() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         with pytest.raises(IllegalStateError, match="nothing to read"):
             await consumer.poll()
@@ -788,20 +785,20 @@ def test_misuse_is_named() -> None:
         with pytest.raises(KafkaError, match="ConsumerRebalanceListener"):
             consumer.subscribe(["orders"], listener=print)
 
-    run(body)
+    await run(body)
 
 
-def test_a_closed_consumer_says_so() -> None:
+async def test_a_closed_consumer_says_so() -> None:
     async def body(cluster: FakeCluster, consumer: AsyncConsumer) -> None:
         await consumer.close()
         with pytest.raises(IllegalStateError, match="closed"):
             await consumer.poll()
 
-    run(body, "orders")
+    await run(body, "orders")
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_a_slow_lookup_does_not_affect_a_partition_that_was_assigned_again(
+async def test_a_slow_lookup_does_not_affect_a_partition_that_was_assigned_again(
     fails: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     began = asyncio.Event()
@@ -827,10 +824,10 @@ def test_a_slow_lookup_does_not_affect_a_partition_that_was_assigned_again(
         assert offsets(await read(consumer, 10)) == list(range(10))
 
     monkeypatch.setattr(fetcher, "look_up_offsets", slow_once)
-    run(body, records=10)
+    await run(body, records=10)
 
 
-def test_a_stream_that_never_sent_a_request_is_not_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stream_that_never_sent_a_request_is_not_stalled(monkeypatch: pytest.MonkeyPatch) -> None:
     opened: list[fetch_stream.FetchStream] = []
     open_call = fetch_stream.FetchStream._open
 
@@ -847,4 +844,4 @@ def test_a_stream_that_never_sent_a_request_is_not_stalled(monkeypatch: pytest.M
         await until(lambda: bool(opened))
         assert opened[0].waited_ms(2**62) == 0
 
-    run(body)
+    await run(body)

@@ -27,25 +27,22 @@ async def until(condition: Callable[[], bool]) -> None:
             await asyncio.sleep(0.01)
 
 
-def run(body: Callable[[FakeCluster, AsyncProducer], Awaitable[None]], *faults: GroupFault) -> None:
+async def run(body: Callable[[FakeCluster, AsyncProducer], Awaitable[None]], *faults: GroupFault) -> None:
     """With a producer whose first transaction is open."""
 
-    async def main() -> None:
-        async with FakeCluster() as cluster:
-            cluster.create_topic("t", 1)
-            cluster.transactions.faults += faults
-            servers = cluster.bootstrap_servers
-            async with AsyncProducer(bootstrap_servers=servers, transactional_id="t") as producer:
-                await producer.begin_transaction()
-                await producer.send_and_wait("t", b"1")
-                await body(cluster, producer)
-                await producer.commit_transaction()
-            await until(lambda: not cluster.transactions.sessions)
-
-    asyncio.run(main())
+    async with FakeCluster() as cluster:
+        cluster.create_topic("t", 1)
+        cluster.transactions.faults += faults
+        servers = cluster.bootstrap_servers
+        async with AsyncProducer(bootstrap_servers=servers, transactional_id="t") as producer:
+            await producer.begin_transaction()
+            await producer.send_and_wait("t", b"1")
+            await body(cluster, producer)
+            await producer.commit_transaction()
+        await until(lambda: not cluster.transactions.sessions)
 
 
-def test_the_call_is_open_from_the_first_transaction_until_the_producer_is_closed() -> None:
+async def test_the_call_is_open_from_the_first_transaction_until_the_producer_is_closed() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await until(lambda: len(cluster.transactions.sessions) == 1)
         [session] = cluster.transactions.sessions
@@ -54,7 +51,7 @@ def test_the_call_is_open_from_the_first_transaction_until_the_producer_is_close
         await producer.begin_transaction()
         assert cluster.transactions.sessions == [session]
 
-    run(body)
+    await run(body)
 
 
 @pytest.mark.job("slow")
@@ -70,11 +67,11 @@ def test_a_closed_producer_lets_go_of_the_call() -> None:
         await until(lambda: len(cluster.transactions.sessions) == 1)
         kept.append((producer, calls()))
 
-    run(body)
+    asyncio.run(run(body))  # the calls are counted once the loop and its tasks have ended
     assert calls() < kept[0][1]
 
 
-def test_a_call_that_breaks_is_repeated_with_the_current_epoch() -> None:
+async def test_a_call_that_breaks_is_repeated_with_the_current_epoch() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await until(lambda: len(cluster.transactions.sessions) == 1)
         [first] = cluster.transactions.sessions
@@ -86,20 +83,22 @@ def test_a_call_that_breaks_is_repeated_with_the_current_epoch() -> None:
         await until(lambda: cluster.transactions.sessions not in ([], [first]))
         assert cluster.transactions.sessions[-1].producer_epoch == 1
 
-    run(body)
+    await run(body)
 
 
-def test_the_call_follows_the_coordinator() -> None:
+async def test_the_call_follows_the_coordinator() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await until(lambda: len(cluster.transactions.sessions) == 1)
         cluster.transactions.coordinator_id = 1
         cluster.transactions.sessions[0].over.set_result(ErrorCode.NOT_COORDINATOR)
         await until(lambda: [session.broker_id for session in cluster.transactions.sessions] == [1])
 
-    run(body)
+    await run(body)
 
 
-def test_the_call_follows_a_coordinator_whose_predecessor_does_not_know_of_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_call_follows_a_coordinator_whose_predecessor_does_not_know_of_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(producer_session, "HEARTBEAT_S", 0.05)
 
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -109,11 +108,11 @@ def test_the_call_follows_a_coordinator_whose_predecessor_does_not_know_of_it(mo
         await producer.begin_transaction()
         await until(lambda: [session.broker_id for session in cluster.transactions.sessions] == [1])
 
-    run(body)
+    await run(body)
 
 
 @pytest.mark.job("slow")
-def test_a_call_that_came_after_the_next_epoch_is_repeated() -> None:
+async def test_a_call_that_came_after_the_next_epoch_is_repeated() -> None:
     """Otherwise the coordinator would abort each transaction of a living producer."""
 
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
@@ -122,11 +121,11 @@ def test_a_call_that_came_after_the_next_epoch_is_repeated() -> None:
         await producer.begin_transaction()
         await until(lambda: [session.producer_epoch for session in cluster.transactions.sessions] == [1])
 
-    run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED, hold_s=0.5))
+    await run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED, hold_s=0.5))
 
 
 @pytest.mark.job("slow")
-def test_a_fenced_producer_does_not_repeat_the_call() -> None:
+async def test_a_fenced_producer_does_not_repeat_the_call() -> None:
     async def body(cluster: FakeCluster, producer: AsyncProducer) -> None:
         await until(lambda: cluster.transactions.calls["HoldProducerSession"] == 1)
         for _ in range(20):
@@ -134,7 +133,7 @@ def test_a_fenced_producer_does_not_repeat_the_call() -> None:
             await asyncio.sleep(0.01)
         assert cluster.transactions.calls["HoldProducerSession"] == 1
 
-    run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED))
+    await run(body, GroupFault("HoldProducerSession", ErrorCode.PRODUCER_FENCED))
 
 
 def test_a_call_that_has_lasted_is_repeated_at_once_however_many_came_before() -> None:

@@ -121,7 +121,7 @@ def test_a_range_can_have_datetimes(read_all: ReadAll) -> None:
 
 @pytest.mark.usefixtures("cluster")
 @pytest.mark.parametrize("function", [read, async_read])
-def test_a_read_goes_on_after_a_bad_record_and_repeats_one_that_is_not_at_fault(function: Any) -> None:
+async def test_a_read_goes_on_after_a_bad_record_and_repeats_one_that_is_not_at_fault(function: Any) -> None:
     send((b"1", NOON), (b"bad", NOON), (b"3", NOON), (b"4", NOON))
     outages = [RetriableError("the registry is down")]
 
@@ -130,18 +130,15 @@ def test_a_read_goes_on_after_a_bad_record_and_repeats_one_that_is_not_at_fault(
             raise outages.pop()
         return int(data)
 
-    async def steps() -> list[object]:
-        records = function("orders", value_deserializer=number_of)
-        outcomes: list[object] = []
-        while None not in outcomes:
-            try:
-                record = next(records, None) if function is read else await anext(records, None)
-                outcomes.append(record and record.value)
-            except KafkaError as error:
-                outcomes.append(type(error))
-        return outcomes
-
-    assert asyncio.run(steps()) == [1, BadRecordError, RetriableError, 3, 4, None]
+    records = function("orders", value_deserializer=number_of)
+    outcomes: list[object] = []
+    while None not in outcomes:
+        try:
+            record = next(records, None) if function is read else await anext(records, None)
+            outcomes.append(record and record.value)
+        except KafkaError as error:
+            outcomes.append(type(error))
+    assert outcomes == [1, BadRecordError, RetriableError, 3, 4, None]
 
 
 def test_the_retries_of_a_queue_are_left_out(cluster: FakeCluster, read_all: ReadAll) -> None:
@@ -211,15 +208,12 @@ def test_mistakes_are_named(read_all: ReadAll) -> None:
         read_all(value_typ=Order)
 
 
-def test_only_async_read_takes_an_async_deserializer(cluster: FakeCluster) -> None:
+async def test_only_async_read_takes_an_async_deserializer(cluster: FakeCluster) -> None:
     async def number(data: bytes) -> int:
         return int(data)
 
-    async def values() -> list[int]:
-        return [record.value async for record in async_read("orders", value_deserializer=number)]
-
     fill(cluster, 0, 2)
-    assert asyncio.run(values()) == [0, 1]
+    assert [record.value async for record in async_read("orders", value_deserializer=number)] == [0, 1]
     with pytest.raises(KafkaConfigurationError, match="needs async_read"):
         read("orders", value_deserializer=number)
 

@@ -138,22 +138,19 @@ async def test_the_page_says_when_a_series_is_not_kept(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("with_login", [False, True])
-def test_the_history_fills_before_a_visit_only_with_permissions_of_its_own(
+async def test_the_history_fills_before_a_visit_only_with_permissions_of_its_own(
     with_login: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Sampler, "run", run := AsyncMock())
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=with_login)
-        visitors.begin()
-        await asyncio.sleep(0)
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=with_login)
+    visitors.begin()
+    await asyncio.sleep(0)
+    await visitors.close()
     assert run.called != with_login
 
 
-def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> None:
+async def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> None:
     first, second, asked = TopicPartition("orders", 0), TopicPartition("refunds", 0), []
 
     def committed(names: list[str]) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
@@ -171,11 +168,11 @@ def test_a_lag_needs_all_partitions_and_the_permission_to_see_the_group() -> Non
     topics = {name: topic_info(partition_info()._replace(topic=name)) for name in ("orders", "refunds")}
     sampler = Sampler(lambda: admin)
     for _ in range(3):
-        assert asyncio.run(sampler._lags(admin, topics)) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
+        assert await sampler._lags(admin, topics) == {"billing": Lag(7), "both": Lag(), "new": Lag()}
     assert asked.count("secret") == 1
 
 
-def test_groups_with_members_take_the_places_of_empty_ones() -> None:
+async def test_groups_with_members_take_the_places_of_empty_ones() -> None:
     empty = [GroupListing(f"old-{number}", "consumer", "Empty", "classic") for number in range(GROUPS_MAX)]
     live = GroupListing("payments", "consumer", "Stable", "classic")
     newer = GroupListing("audit", "consumer", "Stable", "classic")
@@ -185,13 +182,13 @@ def test_groups_with_members_take_the_places_of_empty_ones() -> None:
     admin.list_offsets.return_value = {}
     sampler = Sampler(lambda: admin)
 
-    def charted(groups: list[GroupListing]) -> set[str]:
+    async def charted(groups: list[GroupListing]) -> set[str]:
         admin.list_consumer_groups.return_value = groups
-        lags = asyncio.run(sampler._lags(admin, {}))
+        lags = await sampler._lags(admin, {})
         assert len(lags) == GROUPS_MAX
         return set(lags)
 
-    charted(empty)
-    assert "payments" in charted([*empty, live])
+    await charted(empty)
+    assert "payments" in await charted([*empty, live])
     # When its consumers have just crashed, its lag matters most.
-    assert {"audit", "payments"} <= charted([newer, *empty, live._replace(state="Empty")])
+    assert {"audit", "payments"} <= await charted([newer, *empty, live._replace(state="Empty")])

@@ -1,7 +1,5 @@
 """Where a search goes on in each partition."""
 
-import asyncio
-
 import pytest
 from harness.fake_broker import FakeCluster
 from klamm.client import AsyncProducer
@@ -12,21 +10,19 @@ from klamm.console.search import Query, Scanned, search
 TOPIC_ID = "a1" * 16
 
 
-def test_a_partition_without_an_offset_goes_on_by_time_and_an_added_one_at_its_start():
-    async def main():
-        cluster = await FakeCluster().start()
-        cluster.create_topic("orders", 2)
-        servers = {"bootstrap_servers": cluster.bootstrap_servers}
-        try:
-            async with AsyncProducer(**servers) as producer:
-                for partition, time_ms in ((0, 1000), (0, 3000), (1, 1000)):
-                    await producer.send_and_wait("orders", b"", partition=partition, timestamp_ms=time_ms)
-            query = Query("orders", start="oldest", position=Position(TOPIC_ID, 2000, (None,)))
-            return [(record.partition, record.offset) async for record in search(servers, query, Scanned(), Contents())]
-        finally:
-            await cluster.stop()
-
-    assert asyncio.run(main()) == [(1, 0), (0, 1)]
+async def test_a_partition_without_an_offset_goes_on_by_time_and_an_added_one_at_its_start():
+    cluster = await FakeCluster().start()
+    cluster.create_topic("orders", 2)
+    servers = {"bootstrap_servers": cluster.bootstrap_servers}
+    try:
+        async with AsyncProducer(**servers) as producer:
+            for partition, time_ms in ((0, 1000), (0, 3000), (1, 1000)):
+                await producer.send_and_wait("orders", b"", partition=partition, timestamp_ms=time_ms)
+        query = Query("orders", start="oldest", position=Position(TOPIC_ID, 2000, (None,)))
+        found = [(record.partition, record.offset) async for record in search(servers, query, Scanned(), Contents())]
+    finally:
+        await cluster.stop()
+    assert found == [(1, 0), (0, 1)]
 
 
 def test_a_position_survives_an_address():

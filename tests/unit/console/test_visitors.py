@@ -99,8 +99,8 @@ def test_no_page_links_to_an_address_outside_of_its_visit() -> None:
 
 
 @pytest.mark.parametrize("header", [{}, {"Origin": "https://console"}, {"X-Forwarded-Proto": "https"}])
-def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: dict[str, str]) -> None:
-    response = asyncio.run(browser(team, follow_redirects=False).post("/login", data=ANN, headers=header))
+async def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: dict[str, str]) -> None:
+    response = await browser(team, follow_redirects=False).post("/login", data=ANN, headers=header)
     assert ("Secure" in response.headers["set-cookie"].split("; ")) == bool(header)
 
 
@@ -116,18 +116,20 @@ def test_behind_a_proxy_with_tls_the_cookie_needs_tls(team: Visitors, header: di
         ({"Origin": "https://proxy.example", "Sec-Fetch-Site": "same-origin"}, 303),
     ],
 )
-def test_another_site_cannot_log_a_browser_in(team: Visitors, headers: dict[str, str], status: int) -> None:
-    response = asyncio.run(browser(team, follow_redirects=False).post("/login", data=ANN, headers=headers))
+async def test_another_site_cannot_log_a_browser_in(team: Visitors, headers: dict[str, str], status: int) -> None:
+    response = await browser(team, follow_redirects=False).post("/login", data=ANN, headers=headers)
     assert (response.status_code, "set-cookie" in response.headers) == (status, status == 303)
 
 
 @pytest.mark.hole("23-unlimited-guesses")
-def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.LogCaptureFixture) -> None:
+async def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.LogCaptureFixture) -> None:
     async def status(address: str, user: str, password: str = "wrong") -> int:
         async with browser(team, follow_redirects=False, address=address) as client:
             return (await client.post("/login", data={"user": user, "password": password})).status_code
 
-    async def main() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(login_rate_limit, "WINDOW_S", 1e9)
+        patch.setattr(login_rate_limit, "DELAY_S_MAX", 0)
         assert await status("10.0.0.1", "ann", "right") == 303
         for address in ("10.0.1.0", "10.0.0.1"):
             at_once = [status(address, "ann") for _ in range(login_rate_limit.FAILURES_PER_USER_MAX + 2)]
@@ -135,11 +137,6 @@ def test_passwords_cannot_be_tried_without_end(team: Visitors, caplog: pytest.Lo
         assert await status("10.0.1.0", "ann", "right") == 429
         assert await status("10.0.0.2", "ann", "right") == 303, "nothing has failed there"
         assert await status("10.0.0.1", "ann", "right") == 303, "she has logged in from there before"
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(login_rate_limit, "WINDOW_S", 1e9)
-        patch.setattr(login_rate_limit, "DELAY_S_MAX", 0)
-        asyncio.run(main())
     assert "console_login_failed user='ann' address='10.0.1.0'" in caplog.text
 
 
@@ -152,15 +149,12 @@ def test_one_address_cannot_try_many_users_until_its_failures_are_old() -> None:
 
 
 @pytest.mark.buffers("console visits")
-def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def main() -> None:
-        admin = await team.log_in("admin", "right", "")
-        for _ in range(5):
-            await team.log_in("ann", "right", "")
-        assert await team.find(admin.cookie) is admin and len(team._visits) == 3
-
+async def test_the_logins_of_one_user_end_no_visit_of_another(team: Visitors, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(visitors_module, "VISITS_MAX", 3)
-    asyncio.run(main())
+    admin = await team.log_in("admin", "right", "")
+    for _ in range(5):
+        await team.log_in("ann", "right", "")
+    assert await team.find(admin.cookie) is admin and len(team._visits) == 3
 
 
 @pytest.mark.hole("23-live-views")
@@ -193,12 +187,9 @@ def test_a_shared_console_starts_without_a_password_of_its_own(monkeypatch: pyte
     assert "http://127.0.0.1:" in done.stdout
 
 
-def test_a_link_keeps_its_query_at_the_login(team):
-    async def main():
-        async with browser(team, follow_redirects=False) as client:
-            login = await client.get("/visit/old/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")
-            welcome = await client.post(login.headers["location"], data=ANN)
-        await team.close()
-        return welcome.headers["location"]
-
-    assert asyncio.run(main()).endswith("/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")
+async def test_a_link_keeps_its_query_at_the_login(team):
+    async with browser(team, follow_redirects=False) as client:
+        login = await client.get("/visit/old/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")
+        welcome = await client.post(login.headers["location"], data=ANN)
+    await team.close()
+    assert welcome.headers["location"].endswith("/groups/a%3Fb?text=M%C3%BCller+%26+Co&start=oldest")

@@ -44,39 +44,35 @@ def test_credentials_are_removed_when_nobody_has_any(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
-    async def main() -> Copied:
-        copied = Copied()
-        async with FakeCluster() as cluster:
-            servers = {"bootstrap_servers": cluster.bootstrap_servers}
-            async with AsyncAdmin(**servers) as admin, AsyncProducer(**servers) as producer:
-                await admin.create_topics([NewTopic("orders", 2)])
-                await producer.send_and_wait("orders", b"record", partition=1)
-                cluster.topics["orders"][1][0].leader = None
-                (topic,) = await admin.describe_topics(["orders"])
-            async with AsyncAdmin(**servers) as admin, AsyncConsumer(**servers) as consumer:
-                known = ArchivedTopic(
-                    "orders", str(topic.topic_id), 2, 1, {}, "orders", lifetime={"cleanup.policy": "delete"}
-                )
-                reader = Reader(admin, consumer, consumer)
-                logs = {"orders": await reader.current_logs(topic)}
-                copier = TopicCopier(
-                    Archive(tmp_path),
-                    Manifest("cluster", NOW, [known]),
-                    reader,
-                    logs,
-                    {},
-                    copied,
-                    TopicWatch(admin),
-                    None,
-                )
-                await copier.copy_all([topic], {}, print)
-        return copied
-
-    tmp_path.chmod(0o755)  # it was there before
-    copied = asyncio.run(main())
+async def test_partitions_without_a_leader_hold_up_no_backup(tmp_path: Path) -> None:
+    await asyncio.to_thread(tmp_path.chmod, 0o755)  # it was there before
+    copied = Copied()
+    async with FakeCluster() as cluster:
+        servers = {"bootstrap_servers": cluster.bootstrap_servers}
+        async with AsyncAdmin(**servers) as admin, AsyncProducer(**servers) as producer:
+            await admin.create_topics([NewTopic("orders", 2)])
+            await producer.send_and_wait("orders", b"record", partition=1)
+            cluster.topics["orders"][1][0].leader = None
+            (topic,) = await admin.describe_topics(["orders"])
+        async with AsyncAdmin(**servers) as admin, AsyncConsumer(**servers) as consumer:
+            known = ArchivedTopic(
+                "orders", str(topic.topic_id), 2, 1, {}, "orders", lifetime={"cleanup.policy": "delete"}
+            )
+            reader = Reader(admin, consumer, consumer)
+            logs = {"orders": await reader.current_logs(topic)}
+            copier = TopicCopier(
+                Archive(tmp_path),
+                Manifest("cluster", NOW, [known]),
+                reader,
+                logs,
+                {},
+                copied,
+                TopicWatch(admin),
+                None,
+            )
+            await copier.copy_all([topic], {}, print)
     assert (copied.records, copied.skipped) == (1, ["orders-0: it has no leader"])
-    (records,) = tmp_path.rglob("*.log")
+    (records,) = await asyncio.to_thread(lambda: list(tmp_path.rglob("*.log")))
     assert records.stat().st_mode & 0o777 == 0o600, "only the owner may read them"
     assert (tmp_path / "topics").stat().st_mode & 0o777 == 0o700
 

@@ -281,16 +281,13 @@ def test_a_command_prints_the_warning(api: RegistryApi, capsys: pytest.CaptureFi
     assert capsys.readouterr().err.count("hide (ENCRYPT)") == 1
 
 
-def test_the_console_has_a_warning_for_its_page(api: RegistryApi) -> None:
-    async def main() -> Any:
-        contents = Contents(of_cluster=SETTINGS)
-        try:
-            return await contents.show("orders", [FIRST_RECORD])
-        finally:
-            await contents.close()
-
-    import_versions(api, ENCRYPTS)
-    [shown] = asyncio.run(main())
+async def test_the_console_has_a_warning_for_its_page(api: RegistryApi) -> None:
+    await asyncio.to_thread(import_versions, api, ENCRYPTS)  # the registry runs an event loop of its own
+    contents = Contents(of_cluster=SETTINGS)
+    try:
+        [shown] = await contents.show("orders", [FIRST_RECORD])
+    finally:
+        await contents.close()
     assert shown.value.data == {"mail": "ann"}
     assert "hide (ENCRYPT)" in shown.value.warning
 

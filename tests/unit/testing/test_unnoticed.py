@@ -84,14 +84,11 @@ def test_an_error_in_a_thread(watch: Watch, error: Callable[[], BaseException], 
     assert len(watch.take_problems(with_crashes=with_crashes)) == count
 
 
-def test_pytests_own_checks_count_in_a_task(watch: Watch) -> None:
+async def test_pytests_own_checks_count_in_a_task(watch: Watch) -> None:
     async def check() -> None:
         pytest.fail("order 2 is lost")
 
-    async def main() -> None:
-        asyncio.create_task(check())  # noqa: RUF006
-        await asyncio.sleep(0)
-
-    asyncio.run(main())
+    asyncio.create_task(check())  # noqa: RUF006
+    await asyncio.sleep(0)
     [problem] = watch.take_problems(with_crashes=False)
     assert "order 2 is lost" in problem

@@ -222,23 +222,20 @@ async def test_clients_leave_capacity_for_the_calls_of_nodes(tmp_path: Path, mon
 
 
 @pytest.mark.job("slow")
-def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    async def main() -> None:
-        server, address, _ = await serve(Node(tmp_path, 1).network())
-        refused, refuses = Node(tmp_path, 2), Node(tmp_path, 3)
-        refused.trust(OLD_CA, NEW_CA)
-        refused.issue(NEW_CA)
-        refuses.trust(NEW_CA)
-        refuses.issue(NEW_CA)
-        try:
-            for node in (refused, refuses):
-                async with channels.controller_channel(address, node.network()) as channel:
-                    for _ in range(3):
-                        assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+async def test_the_log_says_that_certificates_are_the_reason(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    server, address, _ = await serve(Node(tmp_path, 1).network())
+    refused, refuses = Node(tmp_path, 2), Node(tmp_path, 3)
+    refused.trust(OLD_CA, NEW_CA)
+    refused.issue(NEW_CA)
+    refuses.trust(NEW_CA)
+    refuses.issue(NEW_CA)
+    try:
+        for node in (refused, refuses):
+            async with channels.controller_channel(address, node.network()) as channel:
+                for _ in range(3):
+                    assert await every_call(channel, 2, writes=False) == ["UNAVAILABLE"] * 4
+    finally:
+        await server.stop(None)
     logged = [message for message in caplog.messages if message.startswith("tls_connection_failed address=localhost:")]
     assert len(logged) == 2  # one for each channel, however often it tries
     assert "CERTIFICATE_VERIFY_FAILED" in logged[1]

@@ -88,65 +88,59 @@ async def serve(own: NodeNetwork, address: str = f"{HOST}:0") -> tuple[grpc.aio.
     return server, f"{HOST}:{port}"
 
 
-def outcomes(own: NodeNetwork, *callers: NodeNetwork, command: Command = REGISTRATION) -> list[grpc.StatusCode]:
-    async def main() -> list[grpc.StatusCode]:
-        server, address = await serve(own)
-        codes = []
-        for caller in callers:
-            async with channels.controller_channel(address, caller) as channel:
-                codes.append(await submit(channel, command))
-        await server.stop(None)
-        return codes
-
-    return asyncio.run(main())
+async def outcomes(own: NodeNetwork, *callers: NodeNetwork, command: Command = REGISTRATION) -> list[grpc.StatusCode]:
+    server, address = await serve(own)
+    codes = []
+    for caller in callers:
+        async with channels.controller_channel(address, caller) as channel:
+            codes.append(await submit(channel, command))
+    await server.stop(None)
+    return codes
 
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("protocol", ["SASL_PLAINTEXT", "SASL_SSL"])
-def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protocol: str) -> None:
+async def test_with_sasl_a_node_is_who_has_its_password_or_that_of_a_super_user(protocol: str) -> None:
     own = network(protocol, login() | stores())
     logins = (login(), login("two", "2"), login("one", "guess"), login("client", "3"))
     callers = [network(protocol, each | stores(None)) for each in logins]
-    assert outcomes(own, *callers, TCP) == [SERVED, SERVED, DENIED, DENIED, NO_CONNECTION]
+    assert await outcomes(own, *callers, TCP) == [SERVED, SERVED, DENIED, DENIED, NO_CONNECTION]
     assert own.impostors(NodeRole.CONTROLLER) is None and own.impostors(NodeRole.BROKER) == "whoever reaches"
 
 
 @pytest.mark.job("slow")
-def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in_a_number() -> None:
+async def test_where_everybody_may_do_what_has_no_acl_the_names_of_nodes_may_differ_in_a_number() -> None:
     settings = {"security.protocol": "SSL"} | stores("kafka-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
     callers = [network("SSL", stores(name) | REQUIRED) for name in ("kafka-2", "client-2")]
     for is_open, expected in ((True, SERVED), (False, DENIED)):
         protections = node_protections(properties, Authorization(True, frozenset(), is_open), NodeRole.CONTROLLER)
         own = NodeNetwork(protections=protections)
-        assert outcomes(own, *callers) == [expected, DENIED]
+        assert await outcomes(own, *callers) == [expected, DENIED]
         assert (own.impostors(NodeRole.CONTROLLER) is not None) is is_open
 
 
 @pytest.mark.job("slow")
-def test_where_nodes_are_super_users_a_client_with_another_number_is_no_node() -> None:
+async def test_where_nodes_are_super_users_a_client_with_another_number_is_no_node() -> None:
     settings = {"security.protocol": "SSL"} | stores("host-1") | REQUIRED
     properties = {prefix_of(NodeRole.CONTROLLER) + key: value for key, value in settings.items()}
     authorization = Authorization(True, frozenset({"User:CN=host-1", "User:CN=host-2"}), True)
     own = NodeNetwork(protections=node_protections(properties, authorization, NodeRole.CONTROLLER))
     callers = [network("SSL", stores(name) | REQUIRED) for name in ("host-2", "host-17")]
-    assert outcomes(own, *callers) == [SERVED, DENIED]
+    assert await outcomes(own, *callers) == [SERVED, DENIED]
     assert own.impostors(NodeRole.CONTROLLER) is None
 
 
-def test_an_empty_controller_answers_with_the_protection_of_controllers() -> None:
+async def test_an_empty_controller_answers_with_the_protection_of_controllers() -> None:
     own, caller = (network("SASL_PLAINTEXT", login()) for _ in range(2))
     text = f"node.id=3\nmetadata.log.dir=/a\ncontroller.quorum.voters=3@{HOST}:{free_range(1)}"
     config = replace(ControllerConfig.parse(text), network=own)
 
-    async def main() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(first_start, "RESPONSE_SECONDS", 600.0)
         server = await first_start._answer_as_empty(config)
         assert await first_start.ask(config.listen, caller) is not None
         await server.stop(None)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(first_start, "RESPONSE_SECONDS", 600.0)
-        asyncio.run(main())
 
 
 def test_without_stores_no_two_processes_have_a_key_or_an_authority_in_common() -> None:
@@ -156,7 +150,7 @@ def test_without_stores_no_two_processes_have_a_key_or_an_authority_in_common() 
 
 
 @pytest.mark.hole("31-false-server")
-def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
+async def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
     own, caller, false = (network("SASL_PLAINTEXT", login("one", password)) for password in ("1", "1", "guess"))
     protection = caller.protections[NodeRole.CONTROLLER]
 
@@ -169,13 +163,13 @@ def test_the_token_that_a_false_server_gets_is_good_at_no_node() -> None:
         return token
 
     why_refused = own.protections[NodeRole.CONTROLLER].why_refused
-    assert why_refused(None, asyncio.run(token_shown_to(own))) is None
-    assert why_refused(None, asyncio.run(token_shown_to(false))) is not None
+    assert why_refused(None, await token_shown_to(own)) is None
+    assert why_refused(None, await token_shown_to(false)) is not None
     assert why_refused(None, login_token("one", "1")) is not None
 
 
 @pytest.mark.job("slow")
-def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCaptureFixture) -> None:
     """By a channel that stays open after some calls, and by one for a single call at once."""
     lasting, single, before, after = (network("SASL_PLAINTEXT", login()) for _ in range(4))
 
@@ -183,62 +177,61 @@ def test_a_node_is_reached_after_a_restart_with_its_new_key(caplog: pytest.LogCa
         async with channels.controller_channel(address, single) as channel:
             return await submit(channel)
 
-    async def main() -> None:
-        server, address = await serve(before, f"{HOST}:{free_range(1)}")
-        async with channels.controller_channel(address, lasting) as channel, asyncio.timeout(120):
-            assert (await submit(channel), await single_call(address)) == (SERVED, SERVED)
-            await server.stop(None)
-            server, _ = await serve(after, address)
-            assert await single_call(address) == SERVED
-            while await submit(channel) != SERVED:  # noqa: ASYNC110 (callers try again like this)
-                await asyncio.sleep(0.01)
+    server, address = await serve(before, f"{HOST}:{free_range(1)}")
+    async with channels.controller_channel(address, lasting) as channel, asyncio.timeout(120):
+        assert (await submit(channel), await single_call(address)) == (SERVED, SERVED)
         await server.stop(None)
-
-    asyncio.run(main())
+        server, _ = await serve(after, address)
+        assert await single_call(address) == SERVED
+        while await submit(channel) != SERVED:  # noqa: ASYNC110 (callers try again like this)
+            await asyncio.sleep(0.01)
+    await server.stop(None)
     assert "tls_connection_failed" not in caplog.text
 
 
 @pytest.mark.job("slow")
-def test_a_certificate_does_not_replace_a_password_nor_the_other_way_round() -> None:
+async def test_a_certificate_does_not_replace_a_password_nor_the_other_way_round() -> None:
     own = network("SASL_SSL", login() | stores() | REQUIRED)
     callers = (own, network("SSL", stores()), network("SASL_SSL", login() | stores(None)))
-    assert outcomes(own, *callers) == [SERVED, DENIED, NO_CONNECTION]
+    assert await outcomes(own, *callers) == [SERVED, DENIED, NO_CONNECTION]
 
 
 @pytest.mark.job("slow")
-def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() -> None:
+async def test_with_an_authorizer_the_certificate_of_a_client_is_not_that_of_a_node() -> None:
     own = network("SSL", stores() | REQUIRED)
     callers = [network("SSL", stores(name)) for name in ("one", "two", "client", None)]
-    assert outcomes(own, *callers) == [SERVED, SERVED, DENIED, NO_CONNECTION]
+    assert await outcomes(own, *callers) == [SERVED, SERVED, DENIED, NO_CONNECTION]
     assert own.impostors(NodeRole.CONTROLLER) is None
 
 
 @pytest.mark.job("slow")
-def test_callers_need_a_certificate_also_where_kafka_would_ask_for_none() -> None:
+async def test_callers_need_a_certificate_also_where_kafka_would_ask_for_none() -> None:
     own = network("SSL", stores())
     callers = [network("SSL", each) for each in (stores("three"), stores(None), stores(issuer=OTHER_CA))]
-    assert outcomes(own, *callers) == [SERVED, NO_CONNECTION, NO_CONNECTION]
+    assert await outcomes(own, *callers) == [SERVED, NO_CONNECTION, NO_CONNECTION]
     assert "any certificate" in str(own.impostors(NodeRole.CONTROLLER))
 
 
-def test_what_no_node_may_ask_for_stays_refused() -> None:
+async def test_what_no_node_may_ask_for_stays_refused() -> None:
     own = network("SASL_PLAINTEXT", login())
-    assert outcomes(own, own, command=Command(become_controller={})) == [DENIED]
+    assert await outcomes(own, own, command=Command(become_controller={})) == [DENIED]
 
 
 @pytest.mark.job("slow")
-def test_a_server_must_have_a_trusted_certificate_for_its_host() -> None:
+async def test_a_server_must_have_a_trusted_certificate_for_its_host() -> None:
     caller = network("SASL_SSL", login() | stores(None))
     for settings in (stores(host="elsewhere"), stores(issuer=OTHER_CA)):
-        assert outcomes(network("SASL_SSL", login() | settings), caller) == [NO_CONNECTION]
+        assert await outcomes(network("SASL_SSL", login() | settings), caller) == [NO_CONNECTION]
 
 
 @pytest.mark.job("slow")
-def test_without_endpoint_identification_a_trusted_certificate_may_name_any_host() -> None:
+async def test_without_endpoint_identification_a_trusted_certificate_may_name_any_host() -> None:
     """From the first call on: a new controller that gets no answer believes that the quorum is new, too."""
     caller = network("SASL_SSL", login() | stores(None) | {"ssl.endpoint.identification.algorithm": ""})
     for issuer, expected in ((CA, SERVED), (OTHER_CA, NO_CONNECTION)):
-        assert outcomes(network("SASL_SSL", login() | stores(host="elsewhere", issuer=issuer)), caller) == [expected]
+        assert await outcomes(network("SASL_SSL", login() | stores(host="elsewhere", issuer=issuer)), caller) == [
+            expected
+        ]
 
 
 def test_a_node_whose_certificate_others_would_refuse_does_not_start() -> None:
@@ -251,7 +244,7 @@ def test_a_node_whose_certificate_others_would_refuse_does_not_start() -> None:
 
 
 @pytest.mark.job("slow")
-def test_with_the_subject_of_its_authority_a_node_serves_those_with_its_key_store() -> None:
+async def test_with_the_subject_of_its_authority_a_node_serves_those_with_its_key_store() -> None:
     name, now, day = x509.Name.from_rfc4514_string("CN=same"), datetime.now(UTC), timedelta(days=1)
     root, stranger, one, two = (ec.generate_private_key(ec.SECP256R1()) for _ in range(4))
 
@@ -272,7 +265,7 @@ def test_with_the_subject_of_its_authority_a_node_serves_those_with_its_key_stor
         }
 
     own = network("SSL", shared := settings(one))
-    assert outcomes(own, network("SSL", shared), network("SSL", settings(two))) == [SERVED, NO_CONNECTION]
+    assert await outcomes(own, network("SSL", shared), network("SSL", settings(two))) == [SERVED, NO_CONNECTION]
     assert "another subject" in open_network_remarks(own, NodeRole.CONTROLLER, Address(HOST, 1))[0]
     with pytest.raises(KafkaConfigurationError, match="other nodes would refuse this certificate"):
         network("SSL", settings(one, signer=stranger))

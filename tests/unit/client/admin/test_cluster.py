@@ -16,16 +16,13 @@ from klamm.proto.errors import (
 )
 
 
-def run(body: Callable[[FakeCluster, AsyncAdmin], Awaitable[None]]) -> None:
-    async def main() -> None:
-        async with FakeCluster() as cluster, AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-            async with asyncio.timeout(20):
-                await body(cluster, admin)
-
-    asyncio.run(main())
+async def run(body: Callable[[FakeCluster, AsyncAdmin], Awaitable[None]]) -> None:
+    async with FakeCluster() as cluster, AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        async with asyncio.timeout(20):
+            await body(cluster, admin)
 
 
-def test_topics_from_creation_to_deletion() -> None:
+async def test_topics_from_creation_to_deletion() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         created = await admin.create_topics([NewTopic("b", 2), NewTopic("a", 1)])
         assert [(topic.name, topic.num_partitions) for topic in created] == [("b", 2), ("a", 1)]
@@ -44,10 +41,10 @@ def test_topics_from_creation_to_deletion() -> None:
         with pytest.raises(UnknownTopicOrPartitionError, match="topic 'gone'"):
             await admin.describe_topics(["gone"])
 
-    run(body)
+    await run(body)
 
 
-def test_defaults_and_assignments_are_encoded_as_in_kafka() -> None:
+async def test_defaults_and_assignments_are_encoded_as_in_kafka() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         await admin.create_topics(
             [NewTopic("a"), NewTopic("b", replica_assignments={1: [2], 0: [1]}, topic_configs={"retention.ms": "5"})],
@@ -60,20 +57,20 @@ def test_defaults_and_assignments_are_encoded_as_in_kafka() -> None:
         assert [(entry.partition, list(entry.broker_ids)) for entry in second.assignments] == [(0, [1]), (1, [2])]
         assert dict(second.configs) == {"retention.ms": "5"}
 
-    run(body)
+    await run(body)
 
 
-def test_the_cluster() -> None:
+async def test_the_cluster() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         described = await admin.describe_cluster()
         assert (described.cluster_id, [broker.broker_id for broker in described.brokers]) == ("fake-cluster", [0, 1, 2])
         assert described.quorum is not None and described.quorum.ready
 
-    run(body)
+    await run(body)
 
 
 @pytest.mark.job("slow")
-def test_a_hung_or_dead_broker_is_passed_over() -> None:
+async def test_a_hung_or_dead_broker_is_passed_over() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         await cluster.brokers[0].kill()
         cluster.brokers[1].pause()
@@ -82,18 +79,18 @@ def test_a_hung_or_dead_broker_is_passed_over() -> None:
         assert await admin.list_topics() == ["a", "b", "c"]
         cluster.brokers[1].resume()
 
-    run(body)
+    await run(body)
 
 
-def test_what_a_broker_does_not_know_is_named() -> None:
+async def test_what_a_broker_does_not_know_is_named() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         with pytest.raises(UnsupportedVersionError, match="does not support this call"):
             await admin.elect_leaders()
 
-    run(body)
+    await run(body)
 
 
-def test_a_change_whose_answer_was_lost_is_carried_out_once() -> None:
+async def test_a_change_whose_answer_was_lost_is_carried_out_once() -> None:
     async def body(cluster: FakeCluster, admin: AsyncAdmin) -> None:
         cluster.lost_responses = 2
         (created,) = await admin.create_topics([NewTopic("new", 3)])
@@ -101,7 +98,7 @@ def test_a_change_whose_answer_was_lost_is_carried_out_once() -> None:
         with pytest.raises(TopicAlreadyExistsError):
             await admin.create_topics([NewTopic("new", 3)])
 
-    run(body)
+    await run(body)
 
 
 def test_nobody_answers() -> None:
@@ -121,10 +118,10 @@ def test_methods_of_both_clients_can_be_pickled() -> None:
             assert pickle.loads(pickle.dumps(method)) is method  # noqa: S301
 
 
-def test_only_own_settings_are_returned_although_a_broker_sends_all() -> None:
+async def test_only_own_settings_are_returned_although_a_broker_sends_all() -> None:
     async def body(_: FakeCluster, admin: AsyncAdmin) -> None:
         topic = ConfigResource("TOPIC", "orders")
         assert [entry.source for entry in (await admin.describe_configs([topic]))[topic]] == ["DEFAULT"]
         assert await admin.describe_configs([topic], only_own=True) == {topic: []}
 
-    run(body)
+    await run(body)

@@ -33,21 +33,18 @@ FETCH = FetchRequest(
 type Test = Callable[[FakeCluster, Relay, dict[str, Any]], Awaitable[None]]
 
 
-def run(test: Test, values: list[bytes]) -> None:
+async def run(test: Test, values: list[bytes]) -> None:
     """Writes the values, narrows the link, and calls the test with the arguments of a client."""
 
-    async def main() -> None:
-        async with FakeCluster(1) as cluster, Relay(cluster.brokers[0].port, BYTES_PER_SECOND) as relay:
-            cluster.create_topic("t", 1)
-            async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers) as producer:
-                for value in values:
-                    await producer.send_and_wait("t", value)
-            cluster.brokers[0].port = relay.port
-            arguments = {"bootstrap_servers": cluster.bootstrap_servers, "request_timeout_ms": TIMEOUT_MS}
-            async with asyncio.timeout(60):
-                await test(cluster, relay, arguments)
-
-    asyncio.run(main())
+    async with FakeCluster(1) as cluster, Relay(cluster.brokers[0].port, BYTES_PER_SECOND) as relay:
+        cluster.create_topic("t", 1)
+        async with AsyncProducer(bootstrap_servers=cluster.bootstrap_servers) as producer:
+            for value in values:
+                await producer.send_and_wait("t", value)
+        cluster.brokers[0].port = relay.port
+        arguments = {"bootstrap_servers": cluster.bootstrap_servers, "request_timeout_ms": TIMEOUT_MS}
+        async with asyncio.timeout(60):
+            await test(cluster, relay, arguments)
 
 
 def assert_no_warnings(caplog: pytest.LogCaptureFixture) -> None:
@@ -55,7 +52,7 @@ def assert_no_warnings(caplog: pytest.LogCaptureFixture) -> None:
     assert [record.message for record in caplog.records if record.levelno >= logging.WARNING] == []
 
 
-def test_a_consumer_gets_a_large_batch_and_blames_nobody(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_consumer_gets_a_large_batch_and_blames_nobody(caplog: pytest.LogCaptureFixture) -> None:
     async def test(_: FakeCluster, __: Relay, arguments: dict[str, Any]) -> None:
         async with AsyncConsumer("t", auto_offset_reset="earliest", **arguments) as consumer:
             was_receiving = False
@@ -65,40 +62,40 @@ def test_a_consumer_gets_a_large_batch_and_blames_nobody(caplog: pytest.LogCaptu
             assert was_receiving
         assert_no_warnings(caplog)
 
-    run(test, [LARGE])
+    await run(test, [LARGE])
 
 
-def test_the_first_records_of_a_backlog_do_not_wait_for_the_rest() -> None:
+async def test_the_first_records_of_a_backlog_do_not_wait_for_the_rest() -> None:
     async def test(_: FakeCluster, __: Relay, arguments: dict[str, Any]) -> None:
         async with AsyncConsumer("t", auto_offset_reset="earliest", **arguments) as consumer:
             while not (polled := await consumer.poll(100)):
                 pass
             assert len(polled[TopicPartition("t", 0)]) == 2
 
-    run(test, [bytes(100_000)] * 10)
+    await run(test, [bytes(100_000)] * 10)
 
 
-def test_a_producer_writes_a_large_batch_at_the_first_attempt(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_producer_writes_a_large_batch_at_the_first_attempt(caplog: pytest.LogCaptureFixture) -> None:
     async def test(cluster: FakeCluster, _: Relay, arguments: dict[str, Any]) -> None:
         async with AsyncProducer(retries=0, **arguments) as producer:
             await producer.send_and_wait("t", LARGE)
         assert cluster.topics["t"][1][0].values() == [LARGE]
         assert_no_warnings(caplog)
 
-    run(test, [])
+    await run(test, [])
 
 
-def test_small_requests_do_not_time_out_while_earlier_ones_are_answered() -> None:
+async def test_small_requests_do_not_time_out_while_earlier_ones_are_answered() -> None:
     async def test(cluster: FakeCluster, _: Relay, arguments: dict[str, Any]) -> None:
         in_flight = {"max_in_flight_requests_per_connection": 100, "max_request_size": 21_000}
         async with AsyncProducer(retries=0, **in_flight, **arguments) as producer:
             await asyncio.gather(*[await producer.send("t", bytes(20_000)) for _ in range(45)])
         assert cluster.topics["t"][1][0].end_offset == 45
 
-    run(test, [])
+    await run(test, [])
 
 
-def test_a_single_call_lasts_while_pieces_arrive_and_no_longer() -> None:
+async def test_a_single_call_lasts_while_pieces_arrive_and_no_longer() -> None:
     async def test(_: FakeCluster, relay: Relay, arguments: dict[str, Any]) -> None:
         client = ClusterClient(admin_config(arguments))
         try:
@@ -113,14 +110,14 @@ def test_a_single_call_lasts_while_pieces_arrive_and_no_longer() -> None:
         finally:
             await client.close()
 
-    run(test, [LARGE])
+    await run(test, [LARGE])
 
 
 @pytest.mark.parametrize(
     ("buffer_bytes", "window_bytes"),
     [(None, WINDOW_BYTES), (-1, WINDOW_BYTES), (65_536, WINDOW_BYTES), (8 << 20, 8 << 20)],
 )
-def test_receive_buffer_bytes_only_raises_the_window(
+async def test_receive_buffer_bytes_only_raises_the_window(
     buffer_bytes: int | None, window_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     windows = set()
@@ -129,12 +126,9 @@ def test_receive_buffer_bytes_only_raises_the_window(
         windows.add(options["window_bytes"])
         return client_channel(*arguments, **options)
 
-    async def main() -> None:
-        async with FakeCluster(1) as cluster:
-            servers = cluster.bootstrap_servers
-            async with AsyncConsumer(bootstrap_servers=servers, receive_buffer_bytes=buffer_bytes) as consumer:
-                await consumer.topics()
-
     monkeypatch.setattr(transport, "client_channel", open_channel)
-    asyncio.run(main())
+    async with FakeCluster(1) as cluster:
+        servers = cluster.bootstrap_servers
+        async with AsyncConsumer(bootstrap_servers=servers, receive_buffer_bytes=buffer_bytes) as consumer:
+            await consumer.topics()
     assert windows == {window_bytes}

@@ -104,23 +104,20 @@ def test_events_of_a_closed_loop_print_nothing_and_delay_no_others(order: str) -
 
 
 @pytest.mark.parametrize("error", [RuntimeError("Event loop is closed"), BlockingIOError(), ValueError()], ids=repr)
-def test_errors_of_other_code_are_still_reported(error: Exception, caplog: pytest.LogCaptureFixture) -> None:
+async def test_errors_of_other_code_are_still_reported(error: Exception, caplog: pytest.LogCaptureFixture) -> None:
     handled: list[dict[str, Any]] = []
 
     def fail() -> None:
         raise error
 
-    async def main() -> None:
-        loop = asyncio.get_running_loop()
-        for handler in (None, lambda _, context: handled.append(context)):
-            loop.set_exception_handler(handler)
-            ignore_harmless_poller_errors(loop)
-            installed = loop.get_exception_handler()
-            ignore_harmless_poller_errors(loop)
-            assert loop.get_exception_handler() is installed
-            loop.call_soon(fail)
-            await asyncio.sleep(0)
-
-    asyncio.run(main())
+    loop = asyncio.get_running_loop()
+    for handler in (None, lambda _, context: handled.append(context)):
+        loop.set_exception_handler(handler)
+        ignore_harmless_poller_errors(loop)
+        installed = loop.get_exception_handler()
+        ignore_harmless_poller_errors(loop)
+        assert loop.get_exception_handler() is installed
+        loop.call_soon(fail)
+        await asyncio.sleep(0)
     assert [record.exc_info[1] for record in caplog.records if record.exc_info] == [error]
     assert [context["exception"] for context in handled] == [error]

@@ -78,20 +78,17 @@ def test_a_refused_record_of_another_thread_does_not_concern_a_consumer(shop):
     assert shop.committed() == 10
 
 
-def test_of_two_tasks_that_share_a_producer_only_one_stops(shop):
+async def test_of_two_tasks_that_share_a_producer_only_one_stops(shop):
     async def work(producer, group_id, result):
         async with shop.consumer(AsyncConsumer, group_id) as orders:
             async for order in orders:
                 await (await producer.send("invoices", result(order))).settled()
 
-    async def main():
+    with pytest.raises(MessageSizeTooLargeError):
         async with shop.producer(AsyncProducer) as producer:
             faulty, sound = work(producer, "faulty", invoice), work(producer, "sound", lambda _: STORED)
             errors = await asyncio.gather(faulty, sound, return_exceptions=True)
             assert [type(error) for error in errors] == [IllegalStateError, type(None)]
-
-    with pytest.raises(MessageSizeTooLargeError):
-        asyncio.run(main())
     assert shop.committed("faulty") <= 3
     assert shop.committed("sound") == 10
 
@@ -116,23 +113,23 @@ def test_a_thread_that_happens_to_create_a_producer_is_not_its_opener(shop):
 
 
 @pytest.mark.parametrize("way", ["child sends", "gather sends", "child reads", "helper reads", "thread reads"])
-def test_a_task_can_hand_its_read_or_its_send_to_another(shop, way):
-    async def main():
-        async def take():
-            return await orders.getone()
+async def test_a_task_can_hand_its_read_or_its_send_to_another(shop, way):
+    async def take():
+        return await orders.getone()
 
-        async def send(order):
-            return await producer.send("invoices", invoice(order))
+    async def send(order):
+        return await producer.send("invoices", invoice(order))
 
-        blocking = shop.consumer() if way == "thread reads" else None
-        orders = shop.consumer(AsyncConsumer, group_id=None if blocking else "billing")
-        reads = {
-            "child reads": lambda: asyncio.create_task(orders.getone()),
-            "helper reads": lambda: asyncio.create_task(take()),
-            "thread reads": lambda: asyncio.to_thread(next, blocking),
-        }
-        producer = shop.producer(AsyncProducer)
-        await asyncio.create_task(producer.start())  # so that this task is not the opener
+    blocking = shop.consumer() if way == "thread reads" else None
+    orders = shop.consumer(AsyncConsumer, group_id=None if blocking else "billing")
+    reads = {
+        "child reads": lambda: asyncio.create_task(orders.getone()),
+        "helper reads": lambda: asyncio.create_task(take()),
+        "thread reads": lambda: asyncio.to_thread(next, blocking),
+    }
+    producer = shop.producer(AsyncProducer)
+    await asyncio.create_task(producer.start())  # so that this task is not the opener
+    with pytest.raises(IllegalStateError, match="has not asked its future"):
         try:
             async with orders:
                 for _ in range(10):
@@ -148,14 +145,11 @@ def test_a_task_can_hand_its_read_or_its_send_to_another(shop, way):
             await producer.close()
             if blocking:
                 blocking.close()
-
-    with pytest.raises(IllegalStateError, match="has not asked its future"):
-        asyncio.run(main())
     assert shop.committed() <= 3
 
 
 @pytest.mark.parametrize("way", ["worker starts first", "helper reads"])
-def test_the_tasks_of_a_reader_send_results_whenever_they_have_started(shop, way):
+async def test_the_tasks_of_a_reader_send_results_whenever_they_have_started(shop, way):
     async def pipeline(producer):
         waiting = asyncio.Queue()
 
@@ -174,72 +168,61 @@ def test_the_tasks_of_a_reader_send_results_whenever_they_have_started(shop, way
                 await waiting.join()
             worker.cancel()
 
-    async def main():
+    with pytest.raises(IllegalStateError, match="has not asked its future"):
         async with shop.producer(AsyncProducer) as producer:
             await asyncio.create_task(pipeline(producer))
-
-    with pytest.raises(IllegalStateError, match="has not asked its future"):
-        asyncio.run(main())
     assert shop.committed() <= 3
 
 
-def test_a_loop_in_a_thread_does_not_read_for_the_task_that_has_started_it(shop):
-    async def main():
-        def read():
-            with shop.consumer(auto_commit_interval_ms=NEVER_MS) as orders:
-                for _ in orders:
-                    loop.call_soon_threadsafe(has_read.set)
-                    has_clicked.wait()
+async def test_a_loop_in_a_thread_does_not_read_for_the_task_that_has_started_it(shop):
+    def read():
+        with shop.consumer(auto_commit_interval_ms=NEVER_MS) as orders:
+            for _ in orders:
+                loop.call_soon_threadsafe(has_read.set)
+                has_clicked.wait()
 
-        loop, has_read, has_clicked = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+    loop, has_read, has_clicked = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+    with pytest.raises(MessageSizeTooLargeError):
         async with shop.producer(AsyncProducer) as producer:
             reading = asyncio.create_task(asyncio.to_thread(read))
             await has_read.wait()
             await (await producer.send("invoices", REFUSED)).settled()
             has_clicked.set()
             await reading
-
-    with pytest.raises(MessageSizeTooLargeError):
-        asyncio.run(main())
     assert shop.committed() == 10
 
 
-def test_a_flush_in_a_task_of_its_own_acts_for_its_caller(shop):
-    async def main():
-        async def request(value, turn):
-            await producer.send("invoices", value)
-            await turn.wait()
-            try:
-                await asyncio.gather(producer.flush())
-            except KafkaError as error:
-                return type(error)
-            finally:
-                second.set()
+async def test_a_flush_in_a_task_of_its_own_acts_for_its_caller(shop):
+    async def request(value, turn):
+        await producer.send("invoices", value)
+        await turn.wait()
+        try:
+            await asyncio.gather(producer.flush())
+        except KafkaError as error:
+            return type(error)
+        finally:
+            second.set()
 
-        first, second = asyncio.Barrier(2), asyncio.Event()
-        async with shop.producer(AsyncProducer, linger_ms=NEVER_MS, batch_size=100) as producer:
-            await producer.partitions_for("invoices")
-            return await asyncio.gather(request(REFUSED, second), request(STORED, first), first.wait())
-
-    assert asyncio.run(main())[:2] == [MessageSizeTooLargeError, None]
+    first, second = asyncio.Barrier(2), asyncio.Event()
+    async with shop.producer(AsyncProducer, linger_ms=NEVER_MS, batch_size=100) as producer:
+        await producer.partitions_for("invoices")
+        outcomes = await asyncio.gather(request(REFUSED, second), request(STORED, first), first.wait())
+    assert outcomes[:2] == [MessageSizeTooLargeError, None]
 
 
-def test_the_openers_flush_tells_of_the_results_of_a_task_that_is_still_running(shop):
-    async def main():
-        async def work(order):
-            await producer.send("invoices", invoice(order))
-            sent.put_nowait(order)
-            await asyncio.Future()
+async def test_the_openers_flush_tells_of_the_results_of_a_task_that_is_still_running(shop):
+    async def work(order):
+        await producer.send("invoices", invoice(order))
+        sent.put_nowait(order)
+        await asyncio.Future()
 
-        sent, workers = asyncio.Queue(), []
-        async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
-            async for order in orders:
-                workers.append(asyncio.create_task(work(order)))
-                await sent.get()
-                with suppress(MessageSizeTooLargeError):
-                    await producer.flush()
-
-    asyncio.run(main())
+    sent, workers = asyncio.Queue(), []
+    async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
+        async for order in orders:
+            workers.append(asyncio.create_task(work(order)))
+            await sent.get()
+            with suppress(MessageSizeTooLargeError):
+                await producer.flush()
     assert shop.committed() == 10
 
 
@@ -300,13 +283,10 @@ def test_a_record_that_an_errback_sends_is_a_result_too(shop):
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
-def test_run_commits_no_record_whose_result_another_producer_has_lost(shop, concurrency):
-    async def main():
+async def test_run_commits_no_record_whose_result_another_producer_has_lost(shop, concurrency):
+    with pytest.raises(IllegalStateError, match="has not asked its future"):
         async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
             await orders.run(lambda order: producer.send("invoices", invoice(order)), concurrency=concurrency)
-
-    with pytest.raises(IllegalStateError, match="has not asked its future"):
-        asyncio.run(main())
     assert shop.committed() <= 3
 
 
@@ -334,21 +314,18 @@ def test_run_repeats_only_the_call_whose_flush_raises_its_own_error(shop):
     assert (calls, shop.committed()) == ([0, 1, 2, 3, 3], 3)
 
 
-def test_a_concurrent_handler_may_ask_late(shop):
-    async def main():
-        async def bill(order):
-            future = await producer.send("invoices", invoice(order))
-            await future.settled()
-            await asyncio.sleep(0.3 if order.offset == 3 else 0)  # longer than the pause between commits
-            with suppress(KafkaError):
-                await future
-            if order.offset == 9:
-                orders.wakeup()
+async def test_a_concurrent_handler_may_ask_late(shop):
+    async def bill(order):
+        future = await producer.send("invoices", invoice(order))
+        await future.settled()
+        await asyncio.sleep(0.3 if order.offset == 3 else 0)  # longer than the pause between commits
+        with suppress(KafkaError):
+            await future
+        if order.offset == 9:
+            orders.wakeup()
 
-        async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
-            await orders.run(bill, concurrency=4)
-
-    asyncio.run(main())
+    async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
+        await orders.run(bill, concurrency=4)
     assert shop.committed() == 10
 
 
@@ -470,32 +447,29 @@ def test_a_lost_result_does_not_concern_the_next_consumer(shop):
     assert outcome_of(producer.close) is MessageSizeTooLargeError
 
 
-def test_a_task_may_ask_until_its_own_next_read(shop):
-    async def main():
-        async def work():
-            async for order in orders:
-                future = await producer.send("invoices", invoice(order))
-                await future.settled()
-                if order.offset == 3:
-                    await has_read_all.wait()
-                with suppress(KafkaError):
-                    await future
-            has_read_all.set()
+async def test_a_task_may_ask_until_its_own_next_read(shop):
+    async def work():
+        async for order in orders:
+            future = await producer.send("invoices", invoice(order))
+            await future.settled()
+            if order.offset == 3:
+                await has_read_all.wait()
+            with suppress(KafkaError):
+                await future
+        has_read_all.set()
 
-        has_read_all = asyncio.Event()
-        async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
-            await asyncio.gather(work(), work())
-
-    asyncio.run(main())
+    has_read_all = asyncio.Event()
+    async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
+        await asyncio.gather(work(), work())
     assert shop.committed() == 10
 
 
-def test_a_task_that_never_asks_is_reported_when_it_is_overdue(shop):
-    async def main():
-        async def send_and_stay():
-            await producer.send("invoices", REFUSED)
-            await asyncio.Event().wait()
+async def test_a_task_that_never_asks_is_reported_when_it_is_overdue(shop):
+    async def send_and_stay():
+        await producer.send("invoices", REFUSED)
+        await asyncio.Event().wait()
 
+    with pytest.RaisesGroup(IllegalStateError):
         async with shop.producer(AsyncProducer) as producer:
             arguments = {"max_poll_interval_ms": 300, "auto_commit_interval_ms": NEVER_MS}
             async with shop.consumer(AsyncConsumer, **arguments) as orders, asyncio.TaskGroup() as tasks:
@@ -503,48 +477,39 @@ def test_a_task_that_never_asks_is_reported_when_it_is_overdue(shop):
                 tasks.create_task(send_and_stay())
                 while True:
                     await orders.poll(10)
-
-    with pytest.RaisesGroup(IllegalStateError):
-        asyncio.run(main())
     assert shop.committed() == 0
 
 
-def test_other_tasks_do_not_read_on_for_one_that_the_error_of_a_result_has_ended(shop):
-    async def main():
-        async def work():
-            await orders.getone()
-            await producer.send("invoices", REFUSED)
-            await orders.getone()
-            await producer.flush()
+async def test_other_tasks_do_not_read_on_for_one_that_the_error_of_a_result_has_ended(shop):
+    async def work():
+        await orders.getone()
+        await producer.send("invoices", REFUSED)
+        await orders.getone()
+        await producer.flush()
 
+    with pytest.raises(IllegalStateError, match="a task has failed"):
         async with shop.producer(AsyncProducer, linger_ms=NEVER_MS) as producer, shop.consumer(AsyncConsumer) as orders:
             await asyncio.gather(work(), return_exceptions=True)
             await orders.getone()
-
-    with pytest.raises(IllegalStateError, match="a task has failed"):
-        asyncio.run(main())
     assert shop.committed() == 0
 
 
 @pytest.mark.parametrize("end", ["error", "cancellation"])
-def test_no_automatic_commit_passes_the_record_of_a_task_that_has_failed(shop, end):
-    async def main():
-        async def fail():
-            await orders.getone()
-            raise ZeroDivisionError if end == "error" else asyncio.CancelledError
+async def test_no_automatic_commit_passes_the_record_of_a_task_that_has_failed(shop, end):
+    async def fail():
+        await orders.getone()
+        raise ZeroDivisionError if end == "error" else asyncio.CancelledError
 
-        async with shop.consumer(AsyncConsumer, max_poll_interval_ms=300) as orders:
-            await orders.getone()
-            await asyncio.gather(fail(), return_exceptions=True)
-            for _ in range(2):
-                with pytest.raises(IllegalStateError, match="offset 1 of orders-0"):
-                    while True:
-                        await orders.poll(10)
-            assert shop.committed() == 1
-            await orders.commit({TopicPartition("orders", 0): 2})
-            await orders.poll(10)
-
-    asyncio.run(main())
+    async with shop.consumer(AsyncConsumer, max_poll_interval_ms=300) as orders:
+        await orders.getone()
+        await asyncio.gather(fail(), return_exceptions=True)
+        for _ in range(2):
+            with pytest.raises(IllegalStateError, match="offset 1 of orders-0"):
+                while True:
+                    await orders.poll(10)
+        assert shop.committed() == 1
+        await orders.commit({TopicPartition("orders", 0): 2})
+        await orders.poll(10)
     assert shop.committed() == 10
 
 
@@ -580,24 +545,21 @@ def test_a_consumer_cannot_close_inside_the_transaction_of_its_results(shop):
 # --- memory -------------------------------------------------------------------------------------------------------
 
 
-def test_memory_grows_neither_with_failures_nor_with_tasks(shop):
-    async def main():
-        async def request():
-            await (await producer.send("invoices", REFUSED)).settled()
+async def test_memory_grows_neither_with_failures_nor_with_tasks(shop):
+    async def request():
+        await (await producer.send("invoices", REFUSED)).settled()
 
-        async def object_count_after(rounds):
-            for _ in range(rounds):
-                await asyncio.gather(*(request() for _ in range(100)))
-            shop.cluster.requests.clear()
-            gc.collect()
-            return len(gc.get_objects())
+    async def object_count_after(rounds):
+        for _ in range(rounds):
+            await asyncio.gather(*(request() for _ in range(100)))
+        shop.cluster.requests.clear()
+        gc.collect()
+        return len(gc.get_objects())
 
+    with pytest.raises(IllegalStateError, match="over 1000 tasks"):
         async with shop.producer(AsyncProducer) as producer, shop.consumer(AsyncConsumer) as orders:
             await orders.getone()  # so that all requests send results of a consumer that nobody reads
             assert await object_count_after(11) + 500 > await object_count_after(10)
-
-    with pytest.raises(IllegalStateError, match="over 1000 tasks"):
-        asyncio.run(main())
 
 
 def test_memory_does_not_grow_with_the_producers_of_a_thread(shop):

@@ -1,6 +1,5 @@
 """Users, their passwords, and quotas on the page of the console."""
 
-import asyncio
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
@@ -15,7 +14,7 @@ from klamm.proto.errors import ErrorCode, error_for
 @pytest.mark.parametrize(
     ("user", "said"), [("bob", "new password."), ("ann", "new password. The console now uses it.")]
 )
-def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.MonkeyPatch) -> None:
     given = []
 
     async def set_password(*arguments: str) -> None:
@@ -27,19 +26,16 @@ def test_a_password_is_taken_as_it_is(user: str, said: str, monkeypatch: pytest.
     admin: Any = SimpleNamespace(set_password=set_password, check_connection=check_connection)
     monkeypatch.setattr(Visit, "admin", lambda _: admin)
 
-    async def main() -> None:
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
-        async with browser(visitors, follow_redirects=False) as client:
-            await client.get(f"/?token={visitors.token}")
-            (visit,) = visitors._visits.values()
-            monkeypatch.setattr(visit, "user", "ann")
-            monkeypatch.setattr(visit.workspace, "change_password", lambda password: set_password("ann", password))
-            form = {"token": visit.form_token, "user": user, "password": " se cret "}
-            response = await client.post("/access/users", data=form, headers={"Accept": "application/json"})
-            assert response.json()["text"] == f"{user} can log in with the {said}"
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1"}, None, with_login=False)
+    async with browser(visitors, follow_redirects=False) as client:
+        await client.get(f"/?token={visitors.token}")
+        (visit,) = visitors._visits.values()
+        monkeypatch.setattr(visit, "user", "ann")
+        monkeypatch.setattr(visit.workspace, "change_password", lambda password: set_password("ann", password))
+        form = {"token": visit.form_token, "user": user, "password": " se cret "}
+        response = await client.post("/access/users", data=form, headers={"Accept": "application/json"})
+        assert response.json()["text"] == f"{user} can log in with the {said}"
+    await visitors.close()
     assert given == [(user, " se cret ")]
 
 

@@ -1,6 +1,5 @@
 """Brokers leave out what a visitor may not see, so pages must not take an empty answer for a zero."""
 
-import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
@@ -35,17 +34,14 @@ def admin(monkeypatch):
     return admin
 
 
-def page_text(path, **settings):
-    async def main():
-        visitors = Visitors({"bootstrap_servers": "127.0.0.1:1", **settings}, None, with_login=False)
-        async with browser(visitors, follow_redirects=False) as client:
-            await client.get(f"/?token={visitors.token}")
-            page = await client.get(path)
-        await visitors.close()
-        assert page.status_code == 200
-        return page.text
-
-    return asyncio.run(main())
+async def page_text(path, **settings):
+    visitors = Visitors({"bootstrap_servers": "127.0.0.1:1", **settings}, None, with_login=False)
+    async with browser(visitors, follow_redirects=False) as client:
+        await client.get(f"/?token={visitors.token}")
+        page = await client.get(path)
+    await visitors.close()
+    assert page.status_code == 200
+    return page.text
 
 
 @pytest.mark.parametrize(
@@ -57,19 +53,19 @@ def page_text(path, **settings):
         ("/transactions", "other topics are not known", "No partition has an open transaction"),
     ],
 )
-def test_pages_say_what_is_not_known(admin, path, said, not_said):
-    text = page_text(path)
+async def test_pages_say_what_is_not_known(admin, path, said, not_said):
+    text = await page_text(path)
     assert said in text
     assert not_said not in text
 
 
-def test_the_chart_has_no_lag_for_a_queue_with_hidden_topics(admin):
-    assert asyncio.run(Sampler(lambda: admin)._lags(admin, {})) == {"jobs": Lag()}
+async def test_the_chart_has_no_lag_for_a_queue_with_hidden_topics(admin):
+    assert await Sampler(lambda: admin)._lags(admin, {}) == {"jobs": Lag()}
 
 
 @pytest.mark.parametrize(("user", "is_warned"), [("ann", True), ("bob", False)])
-def test_removing_the_password_of_the_own_login_has_a_warning(admin, user, is_warned):
+async def test_removing_the_password_of_the_own_login_has_a_warning(admin, user, is_warned):
     admin.describe_acls.return_value = admin.describe_client_quotas.return_value = []
     admin.describe_user_scram_credentials.return_value = [SimpleNamespace(user=user, mechanism="SCRAM-SHA-512")]
     login = {"security_protocol": "SASL_PLAINTEXT", "sasl_plain_username": "ann", "sasl_plain_password": "secret"}
-    assert ("your own login" in page_text("/access", **login)) == is_warned
+    assert ("your own login" in await page_text("/access", **login)) == is_warned

@@ -1,6 +1,5 @@
 """What people see of records: decoded with the schemas of a registry, and never what is masked."""
 
-import asyncio
 import base64
 import json
 from collections.abc import Iterator
@@ -101,15 +100,12 @@ def record(value: bytes | None, key: bytes | None = None, **headers: bytes) -> C
     return ConsumerRecord("customers", 0, 0, 0, 0, 0, key, value, list(headers.items()), None, *sizes)
 
 
-def show(settings: ConsoleSettings, *records: ConsumerRecord) -> list[ShownRecord]:
-    async def main() -> list[ShownRecord]:
-        contents = Contents(settings)
-        try:
-            return await contents.show("customers", records)
-        finally:
-            await contents.close()
-
-    return asyncio.run(main())
+async def show(settings: ConsoleSettings, *records: ConsumerRecord) -> list[ShownRecord]:
+    contents = Contents(settings)
+    try:
+        return await contents.show("customers", records)
+    finally:
+        await contents.close()
 
 
 def framed(number: int, schema: Any, value: Any) -> bytes:
@@ -119,10 +115,10 @@ def framed(number: int, schema: Any, value: Any) -> bytes:
     return b"\0" + number.to_bytes(4) + data.getvalue()
 
 
-def test_keys_and_values_of_a_registry(settings: RegistrySettings) -> None:
+async def test_keys_and_values_of_a_registry(settings: RegistrySettings) -> None:
     customer = framed(1, CUSTOMER, {"email": "a@b"})
     customers = framed(2, {"type": "array", "items": CUSTOMER}, [{"email": "c@d"}])
-    found = show(
+    found = await show(
         ConsoleSettings(settings),
         record(customers, customer),
         record(b"\0\0\0\0\x05[1]", b"plain"),
@@ -151,48 +147,45 @@ def test_keys_and_values_of_a_registry(settings: RegistrySettings) -> None:
     assert first.key.link == "/schemas/ids/1?subject=customers-key"
 
 
-def test_bombs_and_unusable_schemas_harm_only_their_own_records(settings: RegistrySettings) -> None:
+async def test_bombs_and_unusable_schemas_harm_only_their_own_records(settings: RegistrySettings) -> None:
     billions = b"\xfe\xff\xff\xff\xff\xff\xff\xff\x7f\0"  # the length of a list of nothings
     bad = [frame(10, billions), frame(11, b"\x02" * 500_000), frame(5, b"[" * 500_000), frame(12, b""), frame(13, b"")]
-    *found, good = show(ConsoleSettings(settings), *map(record, [*bad, frame(1, b"\x08fine")]))
+    *found, good = await show(ConsoleSettings(settings), *map(record, [*bad, frame(1, b"\x08fine")]))
     assert all(each.value is not None and each.value.problem for each in found)
     assert good.value is not None and good.value.data == {"email": "fine"}
 
 
-def seen_by(contents: Contents, *logins: str) -> list[Any]:
+async def seen_by(contents: Contents, *logins: str) -> list[Any]:
     """What each user sees of the same record, in this order."""
 
-    async def main() -> list[Any]:
-        records = [record(framed(1, CUSTOMER, {"email": "a@b"}))]
-        try:
-            await contents.show("customers", records)  # as whoever has started the console
-            Handler.logins.clear()
-            users = [contents.for_user(*login.split(":")) for login in logins]
-            return [(await each.show("customers", records))[0].value for each in users]
-        finally:
-            await contents.close()
-
-    return asyncio.run(main())
+    records = [record(framed(1, CUSTOMER, {"email": "a@b"}))]
+    try:
+        await contents.show("customers", records)  # as whoever has started the console
+        Handler.logins.clear()
+        users = [contents.for_user(*login.split(":")) for login in logins]
+        return [(await each.show("customers", records))[0].value for each in users]
+    finally:
+        await contents.close()
 
 
-def test_no_visitor_gets_a_schema_that_was_read_with_another_login(settings: RegistrySettings) -> None:
+async def test_no_visitor_gets_a_schema_that_was_read_with_another_login(settings: RegistrySettings) -> None:
     own = replace(settings, token="of the operator", has_cluster_users=True)
-    ann, eve = seen_by(Contents(of_cluster=own), "ann:1", "eve:2")
+    ann, eve = await seen_by(Contents(of_cluster=own), "ann:1", "eve:2")
     assert ann.data == {"email": "a@b"}
     assert eve.problem == "eve may not read it" and "email" not in eve.text
     assert Handler.logins == {basic("ann:1"), basic("eve:2")}
 
 
-def test_a_registry_with_a_login_for_the_console_only_decodes_for_visitors(settings: RegistrySettings) -> None:
+async def test_a_registry_with_a_login_for_the_console_only_decodes_for_visitors(settings: RegistrySettings) -> None:
     contents = Contents(ConsoleSettings(settings))
     assert contents.for_user("ann", "1").registry is None
-    [ann] = seen_by(contents, "ann:1")
+    [ann] = await seen_by(contents, "ann:1")
     assert ann.data == {"email": "a@b"} and not ann.link
     assert basic("ann:1") not in Handler.logins
 
 
 @pytest.mark.parametrize(("line", "sent"), [("", None), ("cluster_users = true", basic("ann:1"))])
-def test_another_registry_gets_the_passwords_of_visitors_only_if_the_file_says_so(
+async def test_another_registry_gets_the_passwords_of_visitors_only_if_the_file_says_so(
     settings: RegistrySettings, tmp_path: Path, line: str, sent: str | None
 ) -> None:
     (tmp_path / "console.toml").write_text(f'[registry]\nurl = "{settings.url}"\n{line}')
@@ -200,9 +193,9 @@ def test_another_registry_gets_the_passwords_of_visitors_only_if_the_file_says_s
     visitor = contents.for_user("ann", "1")
     Handler.logins.clear()
     try:
-        asyncio.run(visitor.show("customers", [record(framed(1, CUSTOMER, {"email": "a@b"}))]))
+        await visitor.show("customers", [record(framed(1, CUSTOMER, {"email": "a@b"}))])
     finally:
-        asyncio.run(contents.close())
+        await contents.close()
     assert Handler.logins == {sent}
 
 
@@ -234,11 +227,11 @@ async def test_protobuf_descriptors_in_a_file_decode_and_encode(tmp_path: Path) 
         await contents.close()
 
 
-def test_what_is_masked_is_nowhere(settings: RegistrySettings) -> None:
+async def test_what_is_masked_is_nowhere(settings: RegistrySettings) -> None:
     fields = frozenset(["email"])
     masks = (Mask("customers", value=fields, key=fields, headers=fields),)
     broken = framed(1, CUSTOMER, {"email": "a@b"})[:-1]
-    found = show(
+    found = await show(
         ConsoleSettings(settings, masks=masks),
         record(b'{"email": "a@b", "id": 1}', b'{"email": "a@b"}', email=b"a@b", by=b"test"),
         record(framed(1, CUSTOMER, {"email": "a@b"})),
@@ -257,10 +250,10 @@ def test_what_is_masked_is_nowhere(settings: RegistrySettings) -> None:
     assert all(each.value is not None and each.value.text == HIDDEN for each in hidden)
 
 
-def test_a_large_value_is_shortened_and_hidden_if_it_has_masks() -> None:
+async def test_a_large_value_is_shortened_and_hidden_if_it_has_masks() -> None:
     large = record(b'{"email": "a@b", "x": "' + "€".encode() * (USUAL_BATCH_BYTES_MAX // 3) + b'"}')
-    [plain] = show(ConsoleSettings(), large)
+    [plain] = await show(ConsoleSettings(), large)
     assert plain.value is not None and len(plain.value.text) < 100_000
     assert plain.value.text.endswith(f"€ ... (shortened from {len(large.value)} bytes)")
-    [masked] = show(ConsoleSettings(masks=(Mask("customers", value=frozenset(["email"])),)), large)
+    [masked] = await show(ConsoleSettings(masks=(Mask("customers", value=frozenset(["email"])),)), large)
     assert masked.value is not None and masked.value.text == HIDDEN

@@ -34,16 +34,15 @@ class Node:
         return self.missing
 
 
-def run(node: Node, test: Callable[[Address], Coroutine[Any, Any, None]], access: MetricsAccess = OPEN_METRICS) -> None:
+async def run(
+    node: Node, test: Callable[[Address], Coroutine[Any, Any, None]], access: MetricsAccess = OPEN_METRICS
+) -> None:
     """Calls `test` with the address at which the node's pages are served."""
 
-    async def main() -> None:
-        listener = HttpListener(node, access)
-        async with asyncio.timeout(30):
-            await test(await listener.start(ANYWHERE))
-        await listener.stop()
-
-    asyncio.run(main())
+    listener = HttpListener(node, access)
+    async with asyncio.timeout(30):
+        await test(await listener.start(ANYWHERE))
+    await listener.stop()
 
 
 async def ask(address: Address, request: bytes) -> tuple[str, str]:
@@ -60,7 +59,7 @@ async def status_of(address: Address, path: str, method: str = "GET") -> str:
     return head.split(" ", 1)[1].split("\r\n", 1)[0]
 
 
-def test_pages() -> None:
+async def test_pages() -> None:
     node = Node()
 
     async def test(address: Address) -> None:
@@ -76,19 +75,19 @@ def test_pages() -> None:
         head, body = await ask(address, b"HEAD /healthz HTTP/1.1\r\n\r\n")
         assert head.startswith("HTTP/1.1 200 ") and not body
 
-    run(node, test)
+    await run(node, test)
 
 
-def test_some_metrics_by_name() -> None:
+async def test_some_metrics_by_name() -> None:
     async def test(address: Address) -> None:
         _, body = await ask(address, b"GET /metrics?name[]=size&name%5B%5D=other HTTP/1.0\r\n\r\n")
         assert 'size{partition="0"} 0' in body and "klamm_test" not in body
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 @pytest.mark.job("slow")
-def test_other_tasks_run_while_a_large_response_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_other_tasks_run_while_a_large_response_is_made(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Scheduler, "slice_seconds", lambda _: 0)  # every piece ends its time slice
     node = Node()
     node.partitions = 50_000
@@ -103,13 +102,13 @@ def test_other_tasks_run_while_a_large_response_is_made(monkeypatch: pytest.Monk
         assert body.count("\n") == 50_000 + 5
         assert turns > 500  # one for each piece of 100 samples
 
-    run(node, test)
+    await run(node, test)
 
 
 @pytest.mark.parametrize(
     "damaged", [b"", b"\x16\x03\x01\x02\x00\x01\r\n\r\n", b"GET\r\n\r\n", b"\r\n\r\n", b"GET /" + b"x" * 20_000]
 )
-def test_damaged_requests_harm_nobody_else(damaged: bytes) -> None:
+async def test_damaged_requests_harm_nobody_else(damaged: bytes) -> None:
     async def test(address: Address) -> None:
         reader, writer = await asyncio.open_connection(*address)
         writer.write(damaged)
@@ -119,11 +118,11 @@ def test_damaged_requests_harm_nobody_else(damaged: bytes) -> None:
         writer.close()
         assert await status_of(address, "/healthz") == "200 OK"
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 @pytest.mark.job("slow")
-def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     """They cannot keep Prometheus away for longer than a request may take."""
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 0.1)
 
@@ -134,11 +133,11 @@ def test_silent_clients_are_disconnected(monkeypatch: pytest.MonkeyPatch) -> Non
             writer.close()
         assert await status_of(address, "/healthz") == "200 OK"
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 @pytest.mark.hole("16-silent-connections")
-def test_silent_connections_do_not_switch_off_the_health_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_connections_do_not_switch_off_the_health_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 3_600)
 
     async def test(address: Address) -> None:
@@ -148,12 +147,12 @@ def test_silent_connections_do_not_switch_off_the_health_checks(monkeypatch: pyt
         for _, writer in silent:
             writer.close()
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 @pytest.mark.buffers("metrics connections")
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.0.2 by itself")
-def test_an_address_with_many_connections_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_address_with_many_connections_displaces_only_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_listener, "REQUEST_SECONDS_MAX", 3_600)
 
     async def test(address: Address) -> None:
@@ -165,20 +164,20 @@ def test_an_address_with_many_connections_displaces_only_its_own(monkeypatch: py
         for writer in (slow, *(writer for _, writer in silent)):
             writer.close()
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 @pytest.mark.hole("17-metrics-in-browser")
-def test_on_loopback_no_name_of_a_web_site_gets_the_metrics() -> None:
+async def test_on_loopback_no_name_of_a_web_site_gets_the_metrics() -> None:
     async def test(address: Address) -> None:
         for host in ("localhost:9404", "127.0.0.1:9404", "[::1]:9404", "host.docker.internal", "www.example.org:9404"):
             _, body = await ask(address, f"GET /metrics HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
             assert ("klamm_test" in body) == ("example" not in host)
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
-def test_a_taken_port_stops_only_those_who_chose_it() -> None:
+async def test_a_taken_port_stops_only_those_who_chose_it() -> None:
     async def test(address: Address) -> None:
         by_default = Monitor(MonitoringConfig(address), Node())
         await by_default.start()
@@ -186,7 +185,7 @@ def test_a_taken_port_stops_only_those_who_chose_it() -> None:
         with pytest.raises(HttpListenerError, match=r"choose another one in http\.listener"):
             await Monitor(MonitoringConfig(address, must_listen=True), Node()).start()
 
-    run(Node(), test)
+    await run(Node(), test)
 
 
 async def status_with(address: Address, authorization: str, path: str = "/metrics") -> str:
@@ -194,7 +193,7 @@ async def status_with(address: Address, authorization: str, path: str = "/metric
     return head.split()[1]
 
 
-def test_with_acls_the_metrics_need_the_token_that_is_in_the_file_now(tmp_path):
+async def test_with_acls_the_metrics_need_the_token_that_is_in_the_file_now(tmp_path):
     file = tmp_path / "token"
     file.write_text("first\n")
 
@@ -209,11 +208,11 @@ def test_with_acls_the_metrics_need_the_token_that_is_in_the_file_now(tmp_path):
         assert await status_with(address, "Bearer first") == "401"
         assert await status_with(address, "bearer second") == "200"
 
-    run(Node(), test, MetricsAccess(has_authorizer=True, token_file=file))
+    await run(Node(), test, MetricsAccess(has_authorizer=True, token_file=file))
 
 
 @pytest.mark.parametrize("name", [None, "missing", "empty"])
-def test_without_a_usable_token_only_the_health_checks_answer(name, tmp_path):
+async def test_without_a_usable_token_only_the_health_checks_answer(name, tmp_path):
     (tmp_path / "empty").write_text("\n")
     access = MetricsAccess(has_authorizer=True, token_file=name and tmp_path / name)
     assert "metrics.token.file" in access.why_unreadable()
@@ -226,4 +225,4 @@ def test_without_a_usable_token_only_the_health_checks_answer(name, tmp_path):
             assert await status_with(address, "Bearer ", path) == "401"
             assert await status_with(address, "Bearer any", path) == "401"
 
-    run(Node(), test, access)
+    await run(Node(), test, access)

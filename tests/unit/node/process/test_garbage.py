@@ -22,18 +22,15 @@ class Cycle:
         self.itself = self
 
 
-def in_node(scenario: Callable[[GarbageCollector, Pauses], Awaitable[None]]) -> None:
-    async def main() -> None:
+async def in_node(scenario: Callable[[GarbageCollector, Pauses], Awaitable[None]]) -> None:
+    thresholds = gc.get_threshold()
+    gc.set_threshold(2_000)  # the tests have a higher one than Python
+    try:
         pauses = Pauses()
         collector = GarbageCollector(pauses)
         with collector.installed():
             collector.started()
             await scenario(collector, pauses)
-
-    thresholds = gc.get_threshold()
-    gc.set_threshold(2_000)  # the tests have a higher one than Python
-    try:
-        asyncio.run(main())
     finally:
         gc.set_threshold(*thresholds)
 
@@ -60,7 +57,7 @@ async def test_collections_are_put_off_during_the_start() -> None:
         assert gc.get_threshold() == usual
 
 
-def test_no_collection_scans_most_of_a_growing_state() -> None:
+async def test_no_collection_scans_most_of_a_growing_state() -> None:
     scanned: list[int] = []
 
     def count(phase: str, _: object) -> None:
@@ -78,10 +75,10 @@ def test_no_collection_scans_most_of_a_growing_state() -> None:
         assert collections(pauses, "full") == 0
         assert id(state[0]) in map(id, all_objects())
 
-    in_node(scenario)
+    await in_node(scenario)
 
 
-def test_objects_that_replace_others_are_frozen_too() -> None:
+async def test_objects_that_replace_others_are_frozen_too() -> None:
     async def scenario(collector: GarbageCollector, _: Pauses) -> None:
         state: list[list[int]] = [[] for _ in range(MANY)]
         await grow(MANY)  # which freezes the state
@@ -91,10 +88,10 @@ def test_objects_that_replace_others_are_frozen_too() -> None:
                 collector.check_young_objects()
         assert len(gc.get_objects()) < MANY // 2
 
-    in_node(scenario)
+    await in_node(scenario)
 
 
-def test_garbage_is_not_frozen_with_a_growing_state() -> None:
+async def test_garbage_is_not_frozen_with_a_growing_state() -> None:
     async def scenario(*_: object) -> None:
         state = []
         gone = []
@@ -105,10 +102,10 @@ def test_garbage_is_not_frozen_with_a_growing_state() -> None:
         gc.collect()
         assert not any(cycle() for cycle in gone)
 
-    in_node(scenario)
+    await in_node(scenario)
 
 
-def test_a_steady_node_freezes_none_of_its_requests() -> None:
+async def test_a_steady_node_freezes_none_of_its_requests() -> None:
     async def scenario(*_: object) -> None:
         gone = []
         for _step in range(MANY // (SURVIVORS_MIN // 5)):
@@ -118,11 +115,11 @@ def test_a_steady_node_freezes_none_of_its_requests() -> None:
         gc.collect()
         assert not any(request() for request in gone)
 
-    in_node(scenario)
+    await in_node(scenario)
 
 
 @pytest.mark.parametrize("is_large", [True, False])
-def test_frozen_cycles_are_freed_when_a_large_heap_has_quadrupled(
+async def test_frozen_cycles_are_freed_when_a_large_heap_has_quadrupled(
     is_large: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     at_start = garbage.LARGE_HEAP_BLOCKS if is_large else garbage.LARGE_HEAP_BLOCKS // (2 * GROWTH)
@@ -140,4 +137,4 @@ def test_frozen_cycles_are_freed_when_a_large_heap_has_quadrupled(
         assert (frozen() is None) == is_large
         assert collections(pauses, "full") == int(is_large)
 
-    in_node(scenario)
+    await in_node(scenario)

@@ -20,22 +20,19 @@ NOT_SERVING = health_pb2.HealthCheckResponse.NOT_SERVING
 SERVICE_UNKNOWN = health_pb2.HealthCheckResponse.SERVICE_UNKNOWN
 
 
-def run(test: Callable[[Health, str], Coroutine[Any, Any, None]]) -> None:
-    async def main() -> None:
-        server = grpc.aio.server()
-        health = add_standard_services(server, [SERVICE])
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        try:
-            async with asyncio.timeout(30):
-                await test(health, f"127.0.0.1:{port}")
-        finally:
-            await server.stop(None)
-
-    asyncio.run(main())
+async def run(test: Callable[[Health, str], Coroutine[Any, Any, None]]) -> None:
+    server = grpc.aio.server()
+    health = add_standard_services(server, [SERVICE])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    try:
+        async with asyncio.timeout(30):
+            await test(health, f"127.0.0.1:{port}")
+    finally:
+        await server.stop(None)
 
 
-def test_health_checks_follow_the_server() -> None:
+async def test_health_checks_follow_the_server() -> None:
     async def test(health: Health, address: str) -> None:
         async with grpc.aio.insecure_channel(address) as channel:
             stub = health_pb2_grpc.HealthStub(channel)
@@ -53,10 +50,10 @@ def test_health_checks_follow_the_server() -> None:
             health.set_serving(False)
             assert await statuses() == {NOT_SERVING}
 
-    run(test)
+    await run(test)
 
 
-def test_a_watcher_gets_each_change() -> None:
+async def test_a_watcher_gets_each_change() -> None:
     async def test(health: Health, address: str) -> None:
         async with grpc.aio.insecure_channel(address) as channel:
             stub = health_pb2_grpc.HealthStub(channel)
@@ -70,14 +67,14 @@ def test_a_watcher_gets_each_change() -> None:
             known.cancel()
             unknown.cancel()
 
-    run(test)
+    await run(test)
 
 
-def test_reflection_tells_enough_to_call_every_service() -> None:
+async def test_reflection_tells_enough_to_call_every_service() -> None:
     async def test(_: Health, address: str) -> None:
         await asyncio.to_thread(read_descriptors, address)
 
-    run(test)
+    await run(test)
 
 
 def read_descriptors(address: str) -> None:
@@ -100,7 +97,7 @@ def read_descriptors(address: str) -> None:
             pool.FindMessageTypeByName("klamm.v1.Brook")
 
 
-def test_reflection_by_the_new_name_and_of_what_does_not_exist() -> None:
+async def test_reflection_by_the_new_name_and_of_what_does_not_exist() -> None:
     requests = [
         reflection_pb2.ServerReflectionRequest(host="a", list_services=""),
         reflection_pb2.ServerReflectionRequest(file_by_filename="klamm/proto/broker.proto"),
@@ -133,4 +130,4 @@ def test_reflection_by_the_new_name_and_of_what_does_not_exist() -> None:
         ]
         assert responses[2].error_response.error_code == grpc.StatusCode.NOT_FOUND.value[0]
 
-    run(test)
+    await run(test)
