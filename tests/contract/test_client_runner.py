@@ -54,7 +54,7 @@ async def _found(timeout_ms: float | None = None) -> bool:
 
 
 @pytest.mark.parametrize(("forgets", "requests"), [(False, 1), (True, 2)])
-def test_an_old_answer_counts_for_a_later_assignment_unless_it_is_forgotten(forgets: bool, requests: int) -> None:
+async def test_an_old_answer_counts_for_a_later_assignment_unless_it_is_forgotten(forgets: bool, requests: int) -> None:
     made = Requests()
     coordinator = ConsumerCoordinator.__new__(ConsumerCoordinator)
     coordinator._offset_fetch_futures = {}
@@ -63,16 +63,13 @@ def test_an_old_answer_counts_for_a_later_assignment_unless_it_is_forgotten(forg
     coordinator.ensure_coordinator_ready_async = _found
     partitions = {TopicPartition("orders", 2)}
 
-    async def main() -> None:
-        with pytest.raises(KafkaTimeoutError):
-            await coordinator.fetch_committed_offsets_async(partitions, timeout_ms=0)
-        made.asked[0].is_done = True  # nothing was committed, then
-        if forgets:
-            forget_committed(SimpleNamespace(_coordinator=coordinator))
-        with pytest.raises(KafkaTimeoutError) if forgets else nullcontext():
-            assert await coordinator.fetch_committed_offsets_async(partitions, timeout_ms=0) == {}
-
-    asyncio.run(main())
+    with pytest.raises(KafkaTimeoutError):
+        await coordinator.fetch_committed_offsets_async(partitions, timeout_ms=0)
+    made.asked[0].is_done = True  # nothing was committed, then
+    if forgets:
+        forget_committed(SimpleNamespace(_coordinator=coordinator))
+    with pytest.raises(KafkaTimeoutError) if forgets else nullcontext():
+        assert await coordinator.fetch_committed_offsets_async(partitions, timeout_ms=0) == {}
     assert len(made.asked) == requests
 
 
@@ -88,7 +85,7 @@ class Joins(Requests):
 
 
 @pytest.mark.parametrize(("timeout_ms", "joins"), [(0, 5), (10_000, 2)])
-def test_a_join_that_is_answered_between_two_polls_is_restarted(timeout_ms: float, joins: int) -> None:
+async def test_a_join_that_is_answered_between_two_polls_is_restarted(timeout_ms: float, joins: int) -> None:
     made = Joins()
     coordinator = ConsumerCoordinator.__new__(ConsumerCoordinator)
     coordinator._manager = made
@@ -101,11 +98,8 @@ def test_a_join_that_is_answered_between_two_polls_is_restarted(timeout_ms: floa
     coordinator._enable_heartbeat = lambda: None
     coordinator._on_join_complete_async = _joined
 
-    async def main() -> None:
-        assert not await coordinator.join_group_async(timeout_ms=0)
-        for _ in range(4):
-            made.asked[-1].is_done = True
-            await coordinator.join_group_async(timeout_ms=timeout_ms)
-
-    asyncio.run(main())
+    assert not await coordinator.join_group_async(timeout_ms=0)
+    for _ in range(4):
+        made.asked[-1].is_done = True
+        await coordinator.join_group_async(timeout_ms=timeout_ms)
     assert len(made.asked) == joins

@@ -199,7 +199,7 @@ def test_a_login_is_renewed_on_the_same_connection(broker: SecureBroker, name: s
     assert not errors
 
 
-def test_tokens_of_an_identity_provider(broker: SecureBroker, name: str) -> None:
+async def test_tokens_of_an_identity_provider(broker: SecureBroker, name: str) -> None:
     token = broker.provider.token()
     config = {"bootstrap_servers": broker.servers, "security_protocol": "SASL_SSL", "sasl_mechanism": "OAUTHBEARER"}
 
@@ -216,12 +216,9 @@ def test_tokens_of_an_identity_provider(broker: SecureBroker, name: str) -> None
     producer.close()
     tls = ssl.create_default_context(cafile=str(broker.authority))
 
-    async def main() -> None:
-        provider = AsyncProvider()
-        async with AIOKafkaProducer(sasl_oauth_token_provider=provider, ssl_context=tls, **config) as producer:
-            assert (await asyncio.wait_for(producer.send_and_wait(name, b"1"), WAIT_S)).offset == 1
-
-    asyncio.run(main())
+    provider = AsyncProvider()
+    async with AIOKafkaProducer(sasl_oauth_token_provider=provider, ssl_context=tls, **config) as producer:
+        assert (await asyncio.wait_for(producer.send_and_wait(name, b"1"), WAIT_S)).offset == 1
     confluent = {key: value for key, value in broker.of_librdkafka("OAUTHBEARER").items() if "user" not in key}
     del confluent["sasl.password"]
     consumer = Consumer(

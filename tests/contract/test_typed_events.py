@@ -216,7 +216,7 @@ def test_a_consumer_stays_at_its_record_during_an_outage_and_at_a_bad_one(klamm:
         assert next(consumer).key == "eve"
 
 
-def test_asyncio_looks_up_each_schema_once_and_in_a_thread(klamm: Kit) -> None:
+async def test_asyncio_looks_up_each_schema_once_and_in_a_thread(klamm: Kit) -> None:
     klamm.topic("orders", partitions=1)
     klamm.queue("packers", "orders")
     lookup_threads = []
@@ -225,17 +225,14 @@ def test_asyncio_looks_up_each_schema_once_and_in_a_thread(klamm: Kit) -> None:
         lookup_threads.append(threading.current_thread())
         return "any"
 
-    async def main() -> None:
-        typed = {"value_type": ModelOrder, "key_type": int, "registry": Registry(token=token)}
-        async with AsyncProducer(**typed, value_schema=AVRO_ORDER) as producer:
-            await producer.partitions_for("orders")
-            await asyncio.gather(*(producer.send("orders", ORDER, number) for number in range(20)))
-        async with AsyncConsumer("orders", auto_offset_reset="earliest", **typed) as consumer:
-            assert [(await consumer.getone()).key for _ in range(20)] == list(range(20))
-        async with AsyncShareConsumer("orders", group_id="packers", **typed) as worker, await anext(worker) as job:
-            assert job.value == ORDER
-
-    asyncio.run(main())
+    typed = {"value_type": ModelOrder, "key_type": int, "registry": Registry(token=token)}
+    async with AsyncProducer(**typed, value_schema=AVRO_ORDER) as producer:
+        await producer.partitions_for("orders")
+        await asyncio.gather(*(producer.send("orders", ORDER, number) for number in range(20)))
+    async with AsyncConsumer("orders", auto_offset_reset="earliest", **typed) as consumer:
+        assert [(await consumer.getone()).key for _ in range(20)] == list(range(20))
+    async with AsyncShareConsumer("orders", group_id="packers", **typed) as worker, await anext(worker) as job:
+        assert job.value == ORDER
     assert len(lookup_threads) == 4  # the value's schema for each client, and the rules of the key's subject
     assert threading.current_thread() not in lookup_threads
 

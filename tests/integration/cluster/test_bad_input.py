@@ -58,27 +58,23 @@ def topic(admin: Admin) -> str:
     return name
 
 
-def _refused(cluster: LocalCluster, topic: NewTopic) -> KafkaError:
+async def _refused(cluster: LocalCluster, topic: NewTopic) -> KafkaError:
     """The error, which must come long before the call's own time-out; and nothing was created."""
-
-    async def main() -> KafkaError:
-        async with AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin:
-            with pytest.raises(KafkaError) as caught:
-                async with asyncio.timeout(CALL_SECONDS):
-                    await admin.create_topics([topic], timeout_ms=PATIENT_MS)
-            assert not caught.value.retriable
-            assert topic.name not in await admin.list_topics()
-            return caught.value
-
-    return asyncio.run(main())
+    async with AsyncAdmin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        with pytest.raises(KafkaError) as caught:
+            async with asyncio.timeout(CALL_SECONDS):
+                await admin.create_topics([topic], timeout_ms=PATIENT_MS)
+        assert not caught.value.retriable
+        assert topic.name not in await admin.list_topics()
+        return caught.value
 
 
 # --- topics --------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a b", "a/b", "../etc", "ü", "nul\0", "tab\t", "x" * 250])
-def test_invalid_topic_name(cluster: LocalCluster, name: str) -> None:
-    error = _refused(cluster, NewTopic(name, 1, 1))
+async def test_invalid_topic_name(cluster: LocalCluster, name: str) -> None:
+    error = await _refused(cluster, NewTopic(name, 1, 1))
     assert error.error_code is ErrorCode.INVALID_TOPIC_EXCEPTION
     assert re.search(r"empty|'\.' or '\.\.'|illegal|ASCII|longer|long", str(error)), str(error)
 
@@ -94,16 +90,16 @@ async def test_a_producer_of_an_invalid_topic_gets_an_error(cluster: LocalCluste
 
 
 @pytest.mark.parametrize("factor", [4, 0, -2, 32767])
-def test_replication_factor_that_cannot_be(cluster: LocalCluster, factor: int) -> None:
-    error = _refused(cluster, NewTopic("factor", 1, factor))
+async def test_replication_factor_that_cannot_be(cluster: LocalCluster, factor: int) -> None:
+    error = await _refused(cluster, NewTopic("factor", 1, factor))
     assert error.error_code is ErrorCode.INVALID_REPLICATION_FACTOR
     if factor > 3:
         assert re.search(rf"{factor}.*3", str(error)), str(error)
 
 
 @pytest.mark.parametrize("partitions", [0, -5, 1_000_000, 2**31 - 1])
-def test_number_of_partitions_that_cannot_be(cluster: LocalCluster, partitions: int) -> None:
-    error = _refused(cluster, NewTopic("partitions", partitions, 1))
+async def test_number_of_partitions_that_cannot_be(cluster: LocalCluster, partitions: int) -> None:
+    error = await _refused(cluster, NewTopic("partitions", partitions, 1))
     assert error.error_code is ErrorCode.INVALID_PARTITIONS
     assert "10000" in str(error)
 
@@ -129,10 +125,10 @@ def test_a_refused_topic_does_not_fail_its_neighbours(admin: Admin) -> None:
         ("retention.ms\n", "1", "retention.ms"),
     ],
 )
-def test_configuration_that_cannot_be(
+async def test_configuration_that_cannot_be(
     cluster: LocalCluster, admin: Admin, topic: str, key: str, value: str, message: str
 ) -> None:
-    error = _refused(cluster, NewTopic("configured", 1, 1, topic_configs={key: value}))
+    error = await _refused(cluster, NewTopic("configured", 1, 1, topic_configs={key: value}))
     assert error.error_code is ErrorCode.INVALID_CONFIG
     assert message in str(error)
     resource = ConfigResource(ConfigResourceType.TOPIC, topic)

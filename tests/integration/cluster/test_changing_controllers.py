@@ -102,8 +102,10 @@ async def under_load(broker: PartitionlessBroker, work: Callable[[], Coroutine[N
 
 @pytest.mark.job("main-paths")
 @pytest.mark.rules("31")
-def test_a_quorum_grows_is_repaired_and_shrinks_under_load(tmp_path: Path) -> None:
-    async def main(growing: Growing, first: ControllerProcesses) -> None:
+async def test_a_quorum_grows_is_repaired_and_shrinks_under_load(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        first = stack.enter_context(ControllerProcesses(tmp_path, 1))
+        growing = Growing(tmp_path, first, stack)
         broker = PartitionlessBroker(1, first.addresses[:1])  # it is never told of the others
         await broker.start()
 
@@ -137,10 +139,6 @@ def test_a_quorum_grows_is_repaired_and_shrinks_under_load(tmp_path: Path) -> No
                 await other.stop()
         finally:
             await broker.stop()
-
-    with ExitStack() as stack:
-        first = stack.enter_context(ControllerProcesses(tmp_path, 1))
-        asyncio.run(main(Growing(tmp_path, first, stack), first))
 
 
 def test_a_controller_that_was_formatted_as_new_by_mistake_joins_all_the_same(

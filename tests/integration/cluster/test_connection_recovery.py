@@ -79,17 +79,13 @@ async def check_that_a_large_message_crosses_a_slow_link(new_channel: NewChannel
         assert await channel.unary_unary(METHOD)(message) == message
 
 
-def test_pings_end_a_silent_connection_but_not_a_slow_one() -> None:
+async def test_pings_end_a_silent_connection_but_not_a_slow_one() -> None:
     """All cases run side by side, because they wait for the real timeouts."""
-
-    async def main() -> None:
-        # With gRPC's own timeout for pings, this would take more than a minute.
-        async with asyncio.timeout(50), asyncio.TaskGroup() as checks:
-            for new_channel, new_server in KINDS:
-                checks.create_task(check_that_both_sides_notice_silence(new_channel, new_server))
-                checks.create_task(check_that_a_large_message_crosses_a_slow_link(new_channel, new_server))
-
-    asyncio.run(main())
+    # With gRPC's own timeout for pings, this would take more than a minute.
+    async with asyncio.timeout(50), asyncio.TaskGroup() as checks:
+        for new_channel, new_server in KINDS:
+            checks.create_task(check_that_both_sides_notice_silence(new_channel, new_server))
+            checks.create_task(check_that_a_large_message_crosses_a_slow_link(new_channel, new_server))
 
 
 async def count_failures(channel: grpc.aio.Channel, attempts: int) -> int:
@@ -108,28 +104,25 @@ async def count_failures(channel: grpc.aio.Channel, attempts: int) -> int:
         pytest.param("", 190, id="name-is-gone"),
     ],
 )
-def test_a_name_is_followed_to_its_new_address(
+async def test_a_name_is_followed_to_its_new_address(
     hosts_while_down: str, calls_while_down: int, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     if ran_in_own_network(request):
         return
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.1.1 pod\n")
-    subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)
+    await asyncio.to_thread(subprocess.run, ["mount", "--bind", hosts, "/etc/hosts"], check=True)
 
-    async def main() -> None:
-        async with AsyncExitStack() as stack:
-            opened = [await stack.enter_async_context(new_channel("pod:9192")) for new_channel, _ in KINDS]
+    async with AsyncExitStack() as stack:
+        opened = [await stack.enter_async_context(new_channel("pod:9192")) for new_channel, _ in KINDS]
 
-            async def failures(attempts: int) -> list[int]:
-                return await asyncio.gather(*(count_failures(channel, attempts) for channel in opened))
+        async def failures(attempts: int) -> list[int]:
+            return await asyncio.gather(*(count_failures(channel, attempts) for channel in opened))
 
-            async with serving(channels.broker_server, address="127.0.1.1:9192"):
-                assert max(await failures(1)) == 0
-            hosts.write_text(f"{hosts_while_down}\n")
-            assert min(await failures(calls_while_down)) == calls_while_down
-            async with serving(channels.broker_server, address="127.0.1.2:9192"):
-                hosts.write_text("127.0.1.2 pod\n")
-                assert max(await failures(20)) < 20
-
-    asyncio.run(main())
+        async with serving(channels.broker_server, address="127.0.1.1:9192"):
+            assert max(await failures(1)) == 0
+        hosts.write_text(f"{hosts_while_down}\n")
+        assert min(await failures(calls_while_down)) == calls_while_down
+        async with serving(channels.broker_server, address="127.0.1.2:9192"):
+            hosts.write_text("127.0.1.2 pod\n")
+            assert max(await failures(20)) < 20

@@ -88,8 +88,9 @@ def test_one_controller_from_start_to_first_topic_and_across_a_restart(tmp_path:
         asyncio.run(go_on(quorum, cluster_id))
 
 
-def test_three_controllers_go_on_when_the_active_one_is_killed(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_three_controllers_go_on_when_the_active_one_is_killed(tmp_path: Path) -> None:
+    # A machine that stands still for the default session must not look like a controller that gave a short one.
+    with ControllerProcesses(tmp_path, 3, broker_session_timeout_ms="60000") as quorum:
         async with brokers(quorum, 3) as started:
             epochs = [broker.lifecycle.broker_epoch for broker in started]
             for round_number in range(3):
@@ -109,13 +110,9 @@ def test_three_controllers_go_on_when_the_active_one_is_killed(tmp_path: Path) -
             assert [broker.lifecycle.broker_epoch for broker in started] == epochs
             assert not any(broker.fenced for image in started[0].images[-3:] for broker in image.brokers.values())
 
-    # A machine that stands still for the default session must not look like a controller that gave a short one.
-    with ControllerProcesses(tmp_path, 3, broker_session_timeout_ms="60000") as quorum:
-        asyncio.run(main(quorum))
 
-
-def test_a_broker_that_dies_is_fenced_long_before_its_session_ends(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_broker_that_dies_is_fenced_long_before_its_session_ends(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="120000") as quorum:
         async with brokers(quorum, 3) as started:
             response = await started[0].create_topic("t", 3, 3)
             assert await started[0].follower.wait_for(response.metadata_end_offset, WAIT_MS)
@@ -135,12 +132,9 @@ def test_a_broker_that_dies_is_fenced_long_before_its_session_ends(tmp_path: Pat
             assert leader not in witness.topic("t").partitions[0].isr
             await again.stop()
 
-    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="120000") as quorum:
-        asyncio.run(main(quorum))
 
-
-def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_speaks(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_speaks(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="600") as quorum:
         async with brokers(quorum, 2, interval_ms=100) as (witness, slow):
             epoch = slow.lifecycle.broker_epoch
             slow.lifecycle.heartbeats._adapt_to_session = lambda *_: None  # type: ignore[method-assign]
@@ -151,13 +145,10 @@ def test_a_silent_broker_is_fenced_by_the_session_time_out_and_unfenced_when_it_
             assert slow.lifecycle.broker_epoch == epoch
             assert not slow.fatal
 
-    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="600") as quorum:
-        asyncio.run(main(quorum))
-
 
 @pytest.mark.rules("11")
-def test_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1) as quorum:
         async with brokers(quorum, 1) as (first,):
             second = PartitionlessBroker(1, quorum.addresses)
             second.lifecycle._duplicate_timeout_ms = 300
@@ -169,13 +160,10 @@ def test_a_second_process_under_a_live_brokers_id_is_refused(tmp_path: Path) -> 
             assert first.lifecycle.state is BrokerState.RUNNING
             assert not first.image.brokers[BrokerId(1)].fenced
 
-    with ControllerProcesses(tmp_path, 1) as quorum:
-        asyncio.run(main(quorum))
-
 
 @pytest.mark.rules("11")
-def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="600") as quorum:
         async with brokers(quorum, 2, interval_ms=100) as (first, second):
             old = first.lifecycle.broker_epoch
             first.lifecycle.heartbeats._adapt_to_session = lambda *_: None  # type: ignore[method-assign]
@@ -195,12 +183,9 @@ def test_an_unregistered_broker_registers_again_and_its_old_epoch_is_refused(tmp
             response = await first.client.submit(allocate, timeout_ms=WAIT_MS)
             assert response.allocate_producer_ids.producer_id_len == 1_000
 
-    with ControllerProcesses(tmp_path, 1, broker_session_timeout_ms="600") as quorum:
-        asyncio.run(main(quorum))
 
-
-def test_a_broker_of_another_cluster_is_refused(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_broker_of_another_cluster_is_refused(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1) as quorum:
         foreign_broker = PartitionlessBroker(1, quorum.addresses, cluster_id="x" * 22)
         with pytest.raises(InconsistentClusterIdError):
             await foreign_broker.start()
@@ -208,13 +193,10 @@ def test_a_broker_of_another_cluster_is_refused(tmp_path: Path) -> None:
         assert isinstance(foreign_broker.fatal[0], InconsistentClusterIdError)
         await foreign_broker.stop()
 
-    with ControllerProcesses(tmp_path, 1) as quorum:
-        asyncio.run(main(quorum))
-
 
 @pytest.mark.rules("26")
-def test_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 3) as quorum:
         async with brokers(quorum, 3) as started:
             response = await started[0].create_topic("t", 3, 3)
             for broker in started:
@@ -227,12 +209,9 @@ def test_controlled_shutdown_moves_the_leaders_before_it_says_go(tmp_path: Path)
                 assert partition.leader not in (None, 1)
                 assert 1 not in partition.isr
 
+
+async def test_a_hung_active_controller_is_replaced(tmp_path: Path) -> None:
     with ControllerProcesses(tmp_path, 3) as quorum:
-        asyncio.run(main(quorum))
-
-
-def test_a_hung_active_controller_is_replaced(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
         async with brokers(quorum, 1) as (broker,):
             active = (await describe(broker)).active_controller_id
             quorum.nodes[active].signal(signal.SIGSTOP)
@@ -245,12 +224,9 @@ def test_a_hung_active_controller_is_replaced(tmp_path: Path) -> None:
             # It learns that it is no longer active, and follows.
             assert (await broker.create_topic("u", 1, 1)).create_topics.topics[0].error_code == 0
 
-    with ControllerProcesses(tmp_path, 3) as quorum:
-        asyncio.run(main(quorum))
 
-
-def test_a_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 3, metadata_snapshot_entries_max="10") as quorum:
         async with brokers(quorum, 1) as (broker,):
             for number in range(40):
                 response = await broker.create_topic(f"topic-{number}", 1, 1)
@@ -264,16 +240,13 @@ def test_a_follower_far_behind_gets_a_snapshot(tmp_path: Path) -> None:
             await until(lambda: BrokerId(2) in broker.image.brokers)
             assert late.image.topics == broker.image.topics
             await late.stop()
-
-    with ControllerProcesses(tmp_path, 3, metadata_snapshot_entries_max="10") as quorum:
-        asyncio.run(main(quorum))
         assert any(
             (node.data_folder / "snapshot").exists() or "metadata_restored" in node.log() for node in quorum.nodes
         )
 
 
-def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 3) as quorum:
         async with brokers(quorum, 1) as (broker,):
             async with asyncio.timeout(WAIT_S):
                 while len((described := await describe(broker)).participants) < 3:
@@ -310,12 +283,9 @@ def test_a_wiped_controller_stays_out_until_it_is_readmitted(tmp_path: Path) -> 
             quorum.nodes[3 - active - wiped.node_id].kill()
             assert (await broker.create_topic("u", 1, 1, timeout_ms=WAIT_MS)).error_code == 0
 
-    with ControllerProcesses(tmp_path, 3) as quorum:
-        asyncio.run(main(quorum))
 
-
-def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> None:
+async def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 1) as quorum:
         for junk in (b"GET / HTTP/1.1\r\n\r\n", b"\x00" * 5_000, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\xff" * 1_000):
             with socket.create_connection(quorum.addresses[0]) as connection:
                 connection.sendall(junk)
@@ -328,9 +298,6 @@ def test_health_reflection_and_random_bytes(tmp_path: Path) -> None:
         async with brokers(quorum, 1) as (broker,):
             assert (await broker.create_topic("t", 1, 1)).error_code == ErrorCode.NONE
         assert quorum.nodes[0].running
-
-    with ControllerProcesses(tmp_path, 1) as quorum:
-        asyncio.run(main(quorum))
 
 
 @pytest.mark.parametrize(
@@ -387,8 +354,8 @@ def test_a_corrupt_journal_stops_the_node_with_a_clear_error(tmp_path: Path) -> 
         assert "Traceback" not in node.log()
 
 
-def test_a_controller_whose_disk_is_full_stops_and_the_others_go_on(tmp_path: Path) -> None:
-    async def main(quorum: ControllerProcesses) -> int:
+async def test_a_controller_whose_disk_is_full_stops_and_the_others_go_on(tmp_path: Path) -> None:
+    with ControllerProcesses(tmp_path, 3) as quorum:
         async with brokers(quorum, 1) as (broker,):
             active = (await describe(broker)).active_controller_id
             process = quorum.nodes[active].process
@@ -400,27 +367,20 @@ def test_a_controller_whose_disk_is_full_stops_and_the_others_go_on(tmp_path: Pa
             await until(lambda: process.poll() is not None)
             assert await broker.follower.wait_for(response.metadata_end_offset, WAIT_MS)
             assert len(broker.image.topics) == 5
-            return active
-
-    with ControllerProcesses(tmp_path, 3) as quorum:
-        failed = quorum.nodes[asyncio.run(main(quorum))]
+        failed = quorum.nodes[active]
         assert failed.process is not None
         assert failed.process.returncode == 1
         failed.start()
         failed.wait_ready()
 
 
-def test_an_idle_controller_is_small(tmp_path: Path) -> None:
+async def test_an_idle_controller_is_small(tmp_path: Path) -> None:
     """unit/controller/raft/test_idle.py counts the idle work, and `make bench ROWS=partitions` measures it."""
-
-    async def measure(quorum: ControllerProcesses) -> None:
+    with ControllerProcesses(tmp_path, 3, is_forked=False) as quorum:
         async with brokers(quorum, 3) as started:
             await describe(started[0])
             processes = [psutil.Process(node.process.pid) for node in quorum.nodes if node.process is not None]
             sizes = [process.memory_info().rss / 2**20 for process in processes]
             assert len(sizes) == 3
             assert max(sizes) < 64, f"{[round(size) for size in sizes]} MiB"
-
-    with ControllerProcesses(tmp_path, 3, is_forked=False) as quorum:
-        asyncio.run(measure(quorum))
         assert all(node.running for node in quorum.nodes)

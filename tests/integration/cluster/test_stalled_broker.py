@@ -1,6 +1,5 @@
 """Brokers whose event loop is held up, as by a busy disk. They run on the test's own loop, which the test blocks."""
 
-import asyncio
 import time
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
@@ -40,10 +39,10 @@ def broker(folder: Path, broker_id: int, controller_port: int, settings: Mapping
     return BrokerServer(BrokerConfig.from_properties(properties))
 
 
-def test_a_stalled_broker_is_fenced_only_after_its_grace(tmp_path: Path) -> None:
+async def test_a_stalled_broker_is_fenced_only_after_its_grace(tmp_path: Path) -> None:
     authority = CertificateAuthority.create("Test CA", time.time())
 
-    async def main(quorum: ControllerProcesses) -> None:
+    with ControllerProcesses(tmp_path, 1, **certificates(tmp_path, authority, "controller", 0)) as quorum:
         (controller,) = quorum.nodes
         async with AsyncExitStack() as running:
             servers = []
@@ -67,6 +66,3 @@ def test_a_stalled_broker_is_fenced_only_after_its_grace(tmp_path: Path) -> None
             assert not has_logged("ProposeUnfence")
             for broker_id in (WITHOUT_GRACE, SHORT_GRACE):
                 await until(lambda back=f"ProposeUnfence(broker_id={broker_id},": has_logged(back))  # type: ignore[misc]
-
-    with ControllerProcesses(tmp_path, 1, **certificates(tmp_path, authority, "controller", 0)) as quorum:
-        asyncio.run(main(quorum))

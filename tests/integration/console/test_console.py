@@ -47,21 +47,17 @@ def cluster() -> Iterator[LocalCluster]:
         yield cluster
 
 
-def visit(cluster: LocalCluster, test: Test, settings: ConsoleSettings | None = None) -> None:
+async def visit(cluster: LocalCluster, test: Test, settings: ConsoleSettings | None = None) -> None:
     """Calls `test` with a browser that has opened the console's address."""
-
-    async def main() -> None:
-        servers = {"bootstrap_servers": cluster.bootstrap_servers}
-        visitors = Visitors(servers, None, with_login=False, contents=Contents(settings))
-        async with browser(visitors) as client:
-            assert "Open the address that" in (await client.get("/topics")).text
-            assert (await client.get(f"/?token={visitors.token}")).url == client.base_url
-            try:
-                await test(client)
-            finally:
-                await visitors.close()
-
-    asyncio.run(main())
+    servers = {"bootstrap_servers": cluster.bootstrap_servers}
+    visitors = Visitors(servers, None, with_login=False, contents=Contents(settings))
+    async with browser(visitors) as client:
+        assert "Open the address that" in (await client.get("/topics")).text
+        assert (await client.get(f"/?token={visitors.token}")).url == client.base_url
+        try:
+            await test(client)
+        finally:
+            await visitors.close()
 
 
 async def newest(cluster: LocalCluster, client: httpx.AsyncClient) -> str:
@@ -83,7 +79,7 @@ async def post(client: httpx.AsyncClient, page: str, address: str, **fields: str
 
 
 @pytest.mark.job("main-paths")
-def test_every_page_answers(cluster: LocalCluster) -> None:
+async def test_every_page_answers(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         pages = ("/", "/topics", "/topics/orders", "/topics/orders/messages", "/groups", "/groups/billing", "/brokers")
         for page in (*pages, "/brokers/1", "/transactions", "/clients", "/access", "/learn"):
@@ -96,7 +92,7 @@ def test_every_page_answers(cluster: LocalCluster) -> None:
             missing = await client.get(page)
             assert missing.status_code == 404 and "nix" in missing.text
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
 async def charts_of(client: httpx.AsyncClient, query: str = "") -> dict[str, Any]:
@@ -107,17 +103,17 @@ async def charts_of(client: httpx.AsyncClient, query: str = "") -> dict[str, Any
         await asyncio.sleep(0.02)
 
 
-def test_a_restored_topic_shows_its_ends(cluster: LocalCluster) -> None:
+async def test_a_restored_topic_shows_its_ends(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         assert '<td class="number">987</td>' in (await client.get("/topics/restored")).text
 
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("restored", 1, 1, topic_configs={"klamm.restores": "1000:987"})])
-        visit(cluster, test)
+        await visit(cluster, test)
         admin.delete_topics(["restored"])
 
 
-def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) -> None:
+async def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for page in ("/topics?name=orders", "/topics/orders"):
             text = (await client.get(page)).text
@@ -126,10 +122,10 @@ def test_a_topic_has_its_records_its_size_and_its_groups(cluster: LocalCluster) 
         charts = await charts_of(client)
         assert "Broker 1" in dict(charts["loop_lag"]) and "Broker 1" in dict(charts["collections"])
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_records_are_filtered_by_their_fields(cluster: LocalCluster) -> None:
+async def test_records_are_filtered_by_their_fields(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         messages, fields = "/topics/orders/messages", {"filter": "number >= 2 and number < 4", "limit": "5"}
         assert "2 found in 22 records" in (await client.get(messages, params=fields)).text
@@ -138,10 +134,10 @@ def test_records_are_filtered_by_their_fields(cluster: LocalCluster) -> None:
         assert json.loads(lines[-1])["incomplete"].startswith("2 of the records could not be searched")
         assert "The filter cannot be read" in (await client.get(messages, params={"filter": "number ="})).text
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_an_open_transaction_is_shown_and_aborted(cluster: LocalCluster) -> None:
+async def test_an_open_transaction_is_shown_and_aborted(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page, name = "/transactions", {"transactional_id": "pay/<1>"}
         text = (await client.get(page)).text
@@ -156,12 +152,12 @@ def test_an_open_transaction_is_shown_and_aborted(cluster: LocalCluster) -> None
         producer.init_transactions()
         producer.begin_transaction()
         producer.send("payments", b"record").get(WAIT_S)
-        visit(cluster, test)
+        await visit(cluster, test)
         with pytest.raises(ProducerFencedError):
             producer.commit_transaction()
 
 
-def test_the_replicas_of_a_topic_are_compared(cluster: LocalCluster) -> None:
+async def test_the_replicas_of_a_topic_are_compared(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         await post(client, "/topics/orders/verify", "/topics/orders/verify")
         while "<progress" in (page := (await client.get("/topics/orders/verify")).text):
@@ -169,10 +165,10 @@ def test_the_replicas_of_a_topic_are_compared(cluster: LocalCluster) -> None:
             await asyncio.sleep(0.02)
         assert "Checked 3 replicas of 1 partition" in page and "all are intact and identical" in page
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
+async def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page = (await client.get("/topics/orders/messages", params={"text": "ALERT", "start": "oldest"})).text
         assert "1 found in 22 records" in page
@@ -185,10 +181,10 @@ def test_records_are_text_and_nothing_else(cluster: LocalCluster) -> None:
         assert len(rows) == 23
         assert rows[-1][3:5] == [r"\xff\x00", "'=1+1"]  # no spreadsheet takes it for a formula
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_what_is_hidden_reaches_no_browser(cluster: LocalCluster) -> None:
+async def test_what_is_hidden_reaches_no_browser(cluster: LocalCluster) -> None:
     """Nor does a search tell whether it is there."""
     settings = ConsoleSettings(masks=(Mask("ord*", value=frozenset(["number"]), key=frozenset(["*"])),))
     hidden = '{"number": "***"}'
@@ -211,10 +207,10 @@ def test_what_is_hidden_reaches_no_browser(cluster: LocalCluster) -> None:
         added = await newest(cluster, client)
         assert hidden in added and '"number": 1' not in added
 
-    visit(cluster, test, settings)
+    await visit(cluster, test, settings)
 
 
-def test_offsets_are_shown_before_they_are_set(cluster: LocalCluster) -> None:
+async def test_offsets_are_shown_before_they_are_set(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page = "/groups/billing?to=offset&at=2"
         change = re.findall(r'name="changes" value="([^"]+)"', (await client.get(page)).text)
@@ -224,10 +220,10 @@ def test_offsets_are_shown_before_they_are_set(cluster: LocalCluster) -> None:
         assert ">2</td>" in (await client.get("/groups/billing")).text
         assert "whole number" in (await client.get("/groups/billing?to=offset&at=x")).text
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_pages_do_not_wait_for_a_partition_without_a_leader(cluster: LocalCluster) -> None:
+async def test_pages_do_not_wait_for_a_partition_without_a_leader(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("alone", 1, 1)])
         admin.alter_consumer_group_offsets("lonely", {TopicPartition("alone", 0): 0})
@@ -245,11 +241,11 @@ def test_pages_do_not_wait_for_a_partition_without_a_leader(cluster: LocalCluste
         assert "1 offline" in (await client.get("/topics/alone")).text
         assert f"Broker {leader} does not answer" in (await client.get(f"/brokers/{leader}")).text
 
-    visit(cluster, test)
+    await visit(cluster, test)
     cluster.start_node(leader)
 
 
-def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> None:
+async def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         create = {"name": "letters", "partitions": "2", "replication_factor": "3"}
         assert await post(client, "/topics", "/topics", **create) == "The topic letters was created."
@@ -270,10 +266,10 @@ def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> None:
         assert "type its name" in await post(client, page, f"{page}/delete", confirmation="orders", next="/topics")
         assert "was deleted" in await post(client, page, f"{page}/delete", confirmation="letters", next="/topics")
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
+async def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for token in ({}, {"token": "guessed"}):
             refused = await client.post("/topics", data={"name": "x", "partitions": "1", **token})
@@ -288,10 +284,10 @@ def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
         )
         assert response.headers["Location"] == f"{client.base_url.path}x"
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> None:
+async def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> None:
     with LocalCluster(brokers=1, controllers=1, secure=True) as cluster:
         settings = cluster.client_settings("klamm")
         with Producer(**cluster.client_settings("klamm", "admin")) as producer:
@@ -300,41 +296,38 @@ def test_visitors_of_a_secure_cluster_log_in_with_their_own_permissions() -> Non
         cluster.allow("app", "read", topic="letters")
         user, password = settings.pop("sasl_plain_username"), settings.pop("sasl_plain_password")
 
-        async def main() -> None:
-            visitors = Visitors(settings, None, with_login=True)
-            async with browser(visitors) as client:
-                assert (await client.get(f"/?token={visitors.token}")).url.path == "/login"
-                wrong = await client.post("/login", data={"user": user, "password": "wrong"})
-                assert wrong.url.path == "/login" and "alert" in wrong.text
-                assert (await client.post("/login", data={"user": user, "password": password})).url == client.base_url
-                page = (await client.get("/topics")).text
-                assert user in page
-                denied = await post(client, "/topics", "/topics", name="x", partitions="1", replication_factor="1")
-                assert denied.startswith("Nothing was changed, because you lack a permission")
-                for page, shown in (
-                    ("/topics/letters", "Partitions"),
-                    ("/brokers", "127.0.0.1:"),
-                    ("/groups", "Groups"),
-                    ("/topics", "letters"),
-                    ("/transactions", "There are no transactional ids"),
-                ):
-                    response = await client.get(page)
-                    assert response.status_code == 200 and shown in response.text
-                    assert "There is no active controller" not in response.text
-                assert "1 found in 1 record." in (await client.get("/topics/letters/messages")).text
-                for page in ("/topics/secrets", "/clients"):
-                    assert (await client.get(page)).status_code == 403
-                assert list(await charts_of(client, "topic=letters")) == ["records", "bytes"]
-                assert not (await client.get("/charts/lines.json?topic=secrets")).json()["charts"]
-                (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/learn")).text)
-                assert (await client.post("/logout", data={"token": token})).url.path == "/login"
-                assert (await client.get("/topics")).url.path == "/login"
-            await visitors.close()
-
-        asyncio.run(main())
+        visitors = Visitors(settings, None, with_login=True)
+        async with browser(visitors) as client:
+            assert (await client.get(f"/?token={visitors.token}")).url.path == "/login"
+            wrong = await client.post("/login", data={"user": user, "password": "wrong"})
+            assert wrong.url.path == "/login" and "alert" in wrong.text
+            assert (await client.post("/login", data={"user": user, "password": password})).url == client.base_url
+            page = (await client.get("/topics")).text
+            assert user in page
+            denied = await post(client, "/topics", "/topics", name="x", partitions="1", replication_factor="1")
+            assert denied.startswith("Nothing was changed, because you lack a permission")
+            for page, shown in (
+                ("/topics/letters", "Partitions"),
+                ("/brokers", "127.0.0.1:"),
+                ("/groups", "Groups"),
+                ("/topics", "letters"),
+                ("/transactions", "There are no transactional ids"),
+            ):
+                response = await client.get(page)
+                assert response.status_code == 200 and shown in response.text
+                assert "There is no active controller" not in response.text
+            assert "1 found in 1 record." in (await client.get("/topics/letters/messages")).text
+            for page in ("/topics/secrets", "/clients"):
+                assert (await client.get(page)).status_code == 403
+            assert list(await charts_of(client, "topic=letters")) == ["records", "bytes"]
+            assert not (await client.get("/charts/lines.json?topic=secrets")).json()["charts"]
+            (token, *_) = re.findall(r'name="token" value="([^"]+)"', (await client.get("/learn")).text)
+            assert (await client.post("/logout", data={"token": token})).url.path == "/login"
+            assert (await client.get("/topics")).url.path == "/login"
+        await visitors.close()
 
 
-def test_a_search_or_an_export_that_leaves_records_out_says_so(
+async def test_a_search_or_an_export_that_leaves_records_out_says_so(
     cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(client: httpx.AsyncClient) -> None:
@@ -351,10 +344,10 @@ def test_a_search_or_an_export_that_leaves_records_out_says_so(
         monkeypatch.setattr(messages, "_EXPORTED_MAX", 3)
         assert await said() == [True, True, True]
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_mistakes_in_the_address_of_a_stream_are_reported(cluster: LocalCluster) -> None:
+async def test_mistakes_in_the_address_of_a_stream_are_reported(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         for stream in (".csv", ".jsonl", "/live"):
             for query, words in (
@@ -365,10 +358,10 @@ def test_mistakes_in_the_address_of_a_stream_are_reported(cluster: LocalCluster)
                 refused = await client.get(f"/topics/orders/messages{stream}?{query}")
                 assert refused.status_code == 400 and words in refused.text
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_no_record_breaks_a_page(cluster: LocalCluster) -> None:
+async def test_no_record_breaks_a_page(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("odd", 1, 1, topic_configs={"message.timestamp.after.max.ms": str(2**62)})])
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
@@ -379,10 +372,10 @@ def test_no_record_breaks_a_page(cluster: LocalCluster) -> None:
             shown = await client.get(f"/topics/odd/messages{kind}")
             assert all(part in shown.text for part in (r"\ud83d", "1e999", str(2**51))) and "a@b" not in shown.text
 
-    visit(cluster, test, ConsoleSettings(masks=(Mask("odd", frozenset({"email"})),)))
+    await visit(cluster, test, ConsoleSettings(masks=(Mask("odd", frozenset({"email"})),)))
 
 
-def test_a_group_may_have_a_slash_in_its_name(cluster: LocalCluster) -> None:
+async def test_a_group_may_have_a_slash_in_its_name(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.alter_consumer_group_offsets("team/delete", {("orders", 0): 0})
 
@@ -391,12 +384,14 @@ def test_a_group_may_have_a_slash_in_its_name(cluster: LocalCluster) -> None:
         assert page in (await client.get("/groups")).text
         assert "was deleted" in await post(client, page, f"{page}/delete", confirmation="team/delete", next="/groups")
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_the_list_of_topics_names_a_mask_that_fits_none(cluster: LocalCluster) -> None:
+async def test_the_list_of_topics_names_a_mask_that_fits_none(cluster: LocalCluster) -> None:
     async def test(client: httpx.AsyncClient) -> None:
         page = (await client.get("/topics?name=other")).text
         assert re.findall(r"The mask for &#39;(.*?)&#39; fits no topic", page) == ["odrers"]
 
-    visit(cluster, test, ConsoleSettings(masks=(Mask("ord*", key=frozenset("*")), Mask("odrers", key=frozenset("*")))))
+    await visit(
+        cluster, test, ConsoleSettings(masks=(Mask("ord*", key=frozenset("*")), Mask("odrers", key=frozenset("*"))))
+    )

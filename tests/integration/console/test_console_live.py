@@ -88,10 +88,10 @@ async def test_a_leader_is_cut_off_and_comes_back(cluster: StandingCluster) -> N
     await visitors.close()
 
 
-def test_the_consumer_of_the_load_is_a_member_of_a_group_that_commits(cluster: StandingCluster) -> None:
+async def test_the_consumer_of_the_load_is_a_member_of_a_group_that_commits(cluster: StandingCluster) -> None:
     settings: dict[str, Any] = {"bootstrap_servers": cluster.layout.bootstrap_servers}
 
-    async def main() -> None:
+    with Admin(**settings) as watching:
         async with AsyncAdmin(**settings) as admin:
             load = Load(settings, lambda: admin)
             await load.start()
@@ -103,9 +103,6 @@ def test_the_consumer_of_the_load_is_a_member_of_a_group_that_commits(cluster: S
                 assert load.consumed <= load.sent and not load.problem
             finally:
                 await load.stop()
-
-    with Admin(**settings) as watching:
-        asyncio.run(main())
 
 
 def test_the_command_shows_the_cluster_of_its_folder(cluster: StandingCluster) -> None:

@@ -1,6 +1,5 @@
 """The console's schema pages with a real registry, and records that are written and read with its schemas."""
 
-import asyncio
 import json
 import re
 from collections.abc import Awaitable, Callable, Iterator
@@ -61,22 +60,18 @@ def register(registry: RegistryClient, subject: str, schema: str, **more: object
     return dict(registry.request("POST", path_of("subjects", subject, "versions"), {"schema": schema, **more}))
 
 
-def visit(cluster: LocalCluster, test: Callable[[Visitor], Awaitable[None]], url: str | None = "") -> None:
+async def visit(cluster: LocalCluster, test: Callable[[Visitor], Awaitable[None]], url: str | None = "") -> None:
     """By default, the console has the cluster's registry; with None, it has none."""
-
-    async def main() -> None:
-        settings = None if url is None else RegistrySettings(url=url or cluster.registry_url, timeout_s=WAIT_S)
-        servers = {"bootstrap_servers": cluster.bootstrap_servers}
-        visitors = Visitors(servers, None, with_login=False, contents=Contents(of_cluster=settings))
-        try:
-            async with browser(visitors) as client:
-                await client.get(f"/?token={visitors.token}")
-                [token] = re.findall(r'name="token" value="([^"]+)"', (await client.get("/topics")).text)
-                await test(Visitor(client, token))
-        finally:
-            await visitors.close()
-
-    asyncio.run(main())
+    settings = None if url is None else RegistrySettings(url=url or cluster.registry_url, timeout_s=WAIT_S)
+    servers = {"bootstrap_servers": cluster.bootstrap_servers}
+    visitors = Visitors(servers, None, with_login=False, contents=Contents(of_cluster=settings))
+    try:
+        async with browser(visitors) as client:
+            await client.get(f"/?token={visitors.token}")
+            [token] = re.findall(r'name="token" value="([^"]+)"', (await client.get("/topics")).text)
+            await test(Visitor(client, token))
+    finally:
+        await visitors.close()
 
 
 @pytest.fixture(autouse=True)
@@ -85,16 +80,18 @@ def patient(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(f"klamm.console.{module}.DETAILS_S_MAX", 60.0)
 
 
-def test_the_list_says_what_the_status_says_about_the_registry(cluster: LocalCluster) -> None:
+async def test_the_list_says_what_the_status_says_about_the_registry(cluster: LocalCluster) -> None:
     dead_url = f"http://127.0.0.1:{free_range(1)}"
 
     async def test(visitor: Visitor) -> None:
         assert f"[warning] the registry at {dead_url} does not answer" in await visitor.read("/schemas")
 
-    visit(cluster, test, f"{cluster.registry_url},{dead_url}")
+    await visit(cluster, test, f"{cluster.registry_url},{dead_url}")
 
 
-def test_a_first_version_that_would_be_refused_is_not_offered(cluster: LocalCluster, registry: RegistryClient) -> None:
+async def test_a_first_version_that_would_be_refused_is_not_offered(
+    cluster: LocalCluster, registry: RegistryClient
+) -> None:
     draft = {"subject": "first", "type": "AVRO", "schema": order({"name": "note", "type": "string", "default": None})}
 
     async def test(visitor: Visitor) -> None:
@@ -107,10 +104,10 @@ def test_a_first_version_that_would_be_refused_is_not_offered(cluster: LocalClus
         trial = await visitor.send("/schemas/try", **draft)
         assert "would be the first" not in trial and "Register this schema" not in trial
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, registry: RegistryClient) -> None:
+async def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, registry: RegistryClient) -> None:
     name = "a/../<b>?&"
     first, second = ({"subject": name, "type": "AVRO", "schema": each} for each in (order(ITEM), order(ITEM, COUNT)))
 
@@ -146,10 +143,10 @@ def test_a_subject_is_registered_evolved_and_deleted(cluster: LocalCluster, regi
         await visitor.send("/schemas/delete", subject=name, confirmation=name, permanent="yes")
         assert (await visitor.client.get("/schemas/subject", params={"name": name})).status_code == 404
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_references_hazards_contexts_and_pages(
+async def test_references_hazards_contexts_and_pages(
     cluster: LocalCluster, registry: RegistryClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     register(registry, ":.shop:order", order(ITEM))
@@ -172,10 +169,10 @@ def test_references_hazards_contexts_and_pages(
         for path in ("/schemas/subject", "/schemas/subject?name=time&version=x", "/schemas/ids/x"):
             assert (await visitor.client.get(path)).status_code == 400
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_records_are_encoded_and_decoded_and_lead_to_their_schema(
+async def test_records_are_encoded_and_decoded_and_lead_to_their_schema(
     cluster: LocalCluster, registry: RegistryClient
 ) -> None:
     register(registry, "orders-value", order(COUNT))
@@ -203,10 +200,10 @@ def test_records_are_encoded_and_decoded_and_lead_to_their_schema(
         for link in links:
             assert dict((await visitor.client.get(link)).url.params) == {"name": ":.test:notes-value", "version": "1"}
 
-    visit(cluster, test)
+    await visit(cluster, test)
 
 
-def test_a_registry_that_is_missing_or_down_is_explained(cluster: LocalCluster) -> None:
+async def test_a_registry_that_is_missing_or_down_is_explained(cluster: LocalCluster) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("letters", 1, 1)])
 
@@ -218,15 +215,15 @@ def test_a_registry_that_is_missing_or_down_is_explained(cluster: LocalCluster) 
         assert "Its schemas are not known" in await visitor.read("/topics/letters")
         assert "Nothing was changed: the schema" in await visitor.send("/topics/letters/messages", value="a")
 
-    visit(cluster, missing, None)
-    visit(cluster, down, f"http://127.0.0.1:{free_range(1)}")
+    await visit(cluster, missing, None)
+    await visit(cluster, down, f"http://127.0.0.1:{free_range(1)}")
 
 
-def test_json_that_is_no_schema_is_not_registered(cluster: LocalCluster, registry: RegistryClient) -> None:
+async def test_json_that_is_no_schema_is_not_registered(cluster: LocalCluster, registry: RegistryClient) -> None:
     async def test(visitor: Visitor) -> None:
         for path in ("/schemas/try", "/schemas/register"):
             for text, reason in (('{"schema": "{}"}', "jq -r .schema"), ('{"item": "tea"}', "no keyword")):
                 assert reason in await visitor.send(path, subject="mistaken", type="JSON", schema=text)
 
-    visit(cluster, test)
+    await visit(cluster, test)
     assert "mistaken" not in registry.get("/subjects")

@@ -32,8 +32,11 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("new_server", ["broker_server", "node_server"])
-def test_a_server_keeps_a_connection_whose_data_is_not_acknowledged_for_a_while(new_server: str) -> None:
-    async def read_across_an_outage(lab: Lab, port: int) -> None:
+async def test_a_server_keeps_a_connection_whose_data_is_not_acknowledged_for_a_while(new_server: str) -> None:
+    with Lab(1) as lab:
+        server = lab.start(1, [sys.executable, "-c", SERVER, new_server], stdout=subprocess.PIPE)
+        assert server.stdout is not None
+        port = int(server.stdout.readline())
         async with client_channel(f"{lab.address(1)}:{port}") as channel:
             ticks = channel.unary_stream("/Clock/Tick")(b"", timeout=60)
             for _ in range(5):
@@ -43,8 +46,3 @@ def test_a_server_keeps_a_connection_whose_data_is_not_acknowledged_for_a_while(
             for _ in range(20):
                 assert await ticks.read() == b"tick"
             ticks.cancel()
-
-    with Lab(1) as lab:
-        server = lab.start(1, [sys.executable, "-c", SERVER, new_server], stdout=subprocess.PIPE)
-        assert server.stdout is not None
-        asyncio.run(read_across_an_outage(lab, int(server.stdout.readline())))

@@ -1,6 +1,5 @@
 """Warnings about clients in an ordinary cluster: the log, the metric, `klamm doctor` and the console."""
 
-import asyncio
 import json
 import socket
 import struct
@@ -108,16 +107,13 @@ def test_an_old_client_is_logged_once_with_its_id_and_counted_each_time(cluster:
         assert 'klamm_client_warnings_total{kind="old_client"} 3' in response.read().decode()
 
 
-def test_the_console_shows_them(cluster: LocalCluster) -> None:
-    async def page() -> str:
-        visitors = Visitors({"bootstrap_servers": cluster.bootstrap_servers}, None, with_login=False)
-        async with browser(visitors) as client:
-            try:
-                return (await client.get(f"/clients?token={visitors.token}")).text
-            finally:
-                await visitors.close()
-
-    text = asyncio.run(page())
+async def test_the_console_shows_them(cluster: LocalCluster) -> None:
+    visitors = Visitors({"bootstrap_servers": cluster.bootstrap_servers}, None, with_login=False)
+    async with browser(visitors) as client:
+        try:
+            text = (await client.get(f"/clients?token={visitors.token}")).text
+        finally:
+            await visitors.close()
     assert all(kind in text for kind, _ in EXPECTED) and "&lt;b&gt;old" in text and "<b>old" not in text
     assert "klamm-console" in text  # it is connected itself
 

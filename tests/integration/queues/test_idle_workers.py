@@ -1,7 +1,5 @@
 """`consumer_timeout_ms` of a share consumer ends its loop at an empty queue, and never in an outage."""
 
-import asyncio
-
 import pytest
 from klamm.client import Admin, AsyncShareConsumer, KafkaTimeoutError, NewTopic, ShareConsumer
 from klamm.testing import Kit
@@ -17,12 +15,10 @@ def test_the_loop_ends_after_the_last_job_or_without_a_topic(klamm: Kit) -> None
     assert values == [b"ann"]
 
 
-def test_an_asyncio_loop_ends_too(klamm: Kit) -> None:
-    async def work():
-        async with AsyncShareConsumer("mails", group_id="mailers", consumer_timeout_ms=0) as queue:
-            return [job async for job in queue]
-
-    assert asyncio.run(work()) == []
+async def test_an_asyncio_loop_ends_too(klamm: Kit) -> None:
+    async with AsyncShareConsumer("mails", group_id="mailers", consumer_timeout_ms=0) as queue:
+        jobs = [job async for job in queue]
+    assert jobs == []
 
 
 def test_the_loop_raises_while_a_leader_is_away(klamm: Kit) -> None:

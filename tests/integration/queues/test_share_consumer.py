@@ -244,7 +244,7 @@ def test_a_cancelled_worker_releases_its_job_and_its_accepts_are_stored(klamm: K
     assert seen == {10: 2} | dict.fromkeys(range(11, 20), 1)
 
 
-def test_a_job_that_blocks_the_event_loop_outlasts_its_lock_and_its_login() -> None:
+async def test_a_job_that_blocks_the_event_loop_outlasts_its_lock_and_its_login() -> None:
     settings = {"group.share.min.record.lock.duration.ms": 1000, "connections.max.reauth.ms": 2000}
     with LocalCluster(1, 1, combined=True, secure=True, testing=True, settings=settings, spare=False) as cluster:
         as_admin, as_app = (cluster.client_settings("klamm", user) for user in ("admin", "app"))
@@ -256,7 +256,8 @@ def test_a_job_that_blocks_the_event_loop_outlasts_its_lock_and_its_login() -> N
             worker(**as_app)
         cluster.allow("app", "read", group="mailers")
 
-        async def work(producer: Producer, admin: Admin) -> None:
+        with Producer(**as_admin) as producer, Admin(**as_admin) as admin:
+
             def members() -> list[str]:
                 return [each.member_id for each in admin.describe_share_groups(["mailers"])["mailers"].members]
 
@@ -271,10 +272,7 @@ def test_a_job_that_blocks_the_event_loop_outlasts_its_lock_and_its_login() -> N
                     time.sleep(2.1)  # noqa: ASYNC251  # as careless work does
                     await job.accept()
                     assert (job.value, job.delivery_count, job.is_lost) == (value, 1, False)
-
-        with Producer(**as_admin) as producer, Admin(**as_admin) as admin:
-            asyncio.run(work(producer, admin))
-        asyncio.run(_extend_with_the_login_of_another_user(as_app, as_admin))
+        await _extend_with_the_login_of_another_user(as_app, as_admin)
 
 
 async def _extend_with_the_login_of_another_user(*users: dict[str, Any]) -> None:

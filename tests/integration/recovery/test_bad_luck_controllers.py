@@ -2,7 +2,6 @@
 other two controllers continue.
 """
 
-import asyncio
 import shutil
 import subprocess
 import sys
@@ -106,19 +105,16 @@ def _start_and_fail(cluster: LocalCluster, name: str) -> str:
     return done.stderr.splitlines()[-1]
 
 
-def _refusal(cluster: LocalCluster, name: str) -> str:
+async def _refusal(cluster: LocalCluster, name: str) -> str:
     """As `_start_and_fail`, but starts it in this process: a new one for each damage takes most of a second."""
     config = ControllerConfig.load(cluster.layout.node(name).config_path)
     on_any_port = replace(config, listen=Address(config.listen.host, 0))
 
-    async def start() -> str:
-        server = ControllerServer(on_any_port, SystemClock(), lambda error: pytest.fail(str(error)))
-        with pytest.raises(DataFolderError) as caught:
-            await server.start()
-        await server.stop()
-        return str(caught.value)
-
-    return asyncio.run(start())
+    server = ControllerServer(on_any_port, SystemClock(), lambda error: pytest.fail(str(error)))
+    with pytest.raises(DataFolderError) as caught:
+        await server.start()
+    await server.stop()
+    return str(caught.value)
 
 
 def _used(data: bytes) -> int:
@@ -178,7 +174,7 @@ _DAMAGES: dict[str, list[Damage]] = {
 
 @pytest.mark.rules("25")
 @pytest.mark.parametrize("file_name", _DAMAGES)
-def test_a_damaged_file_stops_the_controller_with_its_name(
+async def test_a_damaged_file_stops_the_controller_with_its_name(
     cluster: LocalCluster, records: AckedRecords, victim: str, file_name: str
 ) -> None:
     path = cluster.layout.node(victim).data_folder / file_name
@@ -186,7 +182,7 @@ def test_a_damaged_file_stops_the_controller_with_its_name(
     for number, damage in enumerate(_DAMAGES[file_name]):
         damaged = damage(bytearray(sound))
         path.write_bytes(damaged)
-        message = _refusal(cluster, victim) if number else _start_and_fail(cluster, victim)
+        message = await _refusal(cluster, victim) if number else _start_and_fail(cluster, victim)
         assert str(path) in message, f"damage {number}"
         assert "readmit" in message
         assert path.read_bytes() == damaged, "it is left for its owner to look at"
@@ -195,12 +191,12 @@ def test_a_damaged_file_stops_the_controller_with_its_name(
 
 
 @pytest.mark.rules("25")
-def test_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster, victim: str) -> None:
+async def test_a_missing_file_stops_the_controller_with_its_name(cluster: LocalCluster, victim: str) -> None:
     for file_name in (JOURNAL, SNAPSHOT, VOTES, MARKER):
         path = cluster.layout.node(victim).data_folder / file_name
         sound = path.read_bytes()
         path.unlink()
-        message = _start_and_fail(cluster, victim) if file_name == JOURNAL else _refusal(cluster, victim)
+        message = _start_and_fail(cluster, victim) if file_name == JOURNAL else await _refusal(cluster, victim)
         assert str(path) in message
         assert "readmit" in message
         path.write_bytes(sound)
@@ -222,7 +218,7 @@ def test_a_torn_tail_that_was_never_synced_is_truncated(cluster: LocalCluster, v
 
 
 @pytest.mark.rules("25")
-def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
+async def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victim: str) -> None:
     """Killed, it could not note how far it had synced; but a later sync's entry follows, so this one was durable."""
     path = cluster.layout.node(victim).data_folder / JOURNAL
     cluster.start_node(victim)
@@ -237,7 +233,7 @@ def test_an_entry_damaged_under_a_killed_controller(cluster: LocalCluster, victi
         damaged = bytearray(sound)
         damaged[offset + 9] ^= 0x40
         path.write_bytes(damaged)
-        assert str(path) in _refusal(cluster, victim)
+        assert str(path) in await _refusal(cluster, victim)
         assert path.read_bytes() == damaged
     path.write_bytes(sound)
     cluster.start_node(victim)

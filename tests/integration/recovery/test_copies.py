@@ -1,6 +1,5 @@
 """A topic that is a copy, on a real cluster: large batches, Kafka's clients, and where operators see it."""
 
-import asyncio
 from urllib.request import urlopen
 
 import grpc
@@ -46,7 +45,7 @@ def test_a_copy_can_be_read_and_verified_but_not_written(plain_cluster: LocalClu
         assert done.returncode == 0 and ("read-only" in done.stdout + done.stderr or command[0] == "verify"), done
 
 
-def test_the_console_and_the_metrics_show_a_copy(plain_cluster: LocalCluster, fresh_topic: str) -> None:
+async def test_the_console_and_the_metrics_show_a_copy(plain_cluster: LocalCluster, fresh_topic: str) -> None:
     def copies() -> float:
         lines = []
         for url in plain_cluster.metrics_urls:
@@ -69,7 +68,7 @@ def test_the_console_and_the_metrics_show_a_copy(plain_cluster: LocalCluster, fr
         create(admin, fresh_topic, bytes(keyed_batch([(b"k", b"open")], base_offset=0, **producer)), 0)
         try:
             assert copies() == before + 1
-            topic, topics, transactions = asyncio.run(pages(f"/topics/{fresh_topic}", "/topics", "/transactions"))
+            topic, topics, transactions = await pages(f"/topics/{fresh_topic}", "/topics", "/transactions")
             assert "klamm migrate promote" in topic and "read-only copy" in topics
             assert "the topic is a copy" in transactions
         finally:

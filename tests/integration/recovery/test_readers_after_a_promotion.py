@@ -74,53 +74,47 @@ def sites() -> Iterator[Sites]:
         yield Sites(primary, standby, relay.address)
 
 
-def test_a_service_that_is_handling_a_lost_record_gets_all_new_ones(sites: Sites) -> None:
+async def test_a_service_that_is_handling_a_lost_record_gets_all_new_ones(sites: Sites) -> None:
     handled = []
 
-    async def serve() -> None:
-        async def handle(record: ConsumerRecord) -> None:
-            handled.append(int(record.value))
-            if handled[-1] == LOST[1]:
-                await asyncio.to_thread(sites.fail_over)
-            elif handled[-1] == NEW[-1]:
-                consumer.wakeup()
+    async def handle(record: ConsumerRecord) -> None:
+        handled.append(int(record.value))
+        if handled[-1] == LOST[1]:
+            await asyncio.to_thread(sites.fail_over)
+        elif handled[-1] == NEW[-1]:
+            consumer.wakeup()
 
-        async with AsyncConsumer("orders", group_id="group", **sites.servers) as consumer:
-            await consumer.run(handle)
-
-    asyncio.run(asyncio.wait_for(serve(), WAIT_S))
+    async with asyncio.timeout(WAIT_S), AsyncConsumer("orders", group_id="group", **sites.servers) as consumer:
+        await consumer.run(handle)
     assert set(handled) >= set(NEW)
 
 
-def test_the_outcome_of_a_lost_job_does_not_finish_a_new_one(sites: Sites) -> None:
-    async def work() -> None:
-        async with AsyncShareConsumer("orders", group_id="queue", **sites.servers) as worker:
-            lost_job = await anext(worker)
-            await asyncio.to_thread(sites.fail_over)
-            lost_job.accept()
-            with pytest.raises(KafkaError):
-                await worker.flush()
-            numbers = []
-            for _ in NEW:
-                job = await anext(worker)
-                numbers.append(int(job.value))
-                job.accept()
-            assert sorted(numbers) == list(NEW)
-
-    asyncio.run(asyncio.wait_for(work(), WAIT_S))
+async def test_the_outcome_of_a_lost_job_does_not_finish_a_new_one(sites: Sites) -> None:
+    async with asyncio.timeout(WAIT_S), AsyncShareConsumer("orders", group_id="queue", **sites.servers) as worker:
+        lost_job = await anext(worker)
+        await asyncio.to_thread(sites.fail_over)
+        lost_job.accept()
+        with pytest.raises(KafkaError):
+            await worker.flush()
+        numbers = []
+        for _ in NEW:
+            job = await anext(worker)
+            numbers.append(int(job.value))
+            job.accept()
+        assert sorted(numbers) == list(NEW)
 
 
-def test_a_transaction_for_lost_records_is_aborted(sites: Sites) -> None:
-    async def process() -> None:
-        async with AsyncConsumer(group_id="group", enable_auto_commit=False, **sites.servers) as consumer:
-            consumer.assign([ORDERS])  # without a generation, only the cluster id fences its offsets
-            assert [int((await anext(consumer)).value) for _ in LOST] == list(LOST)
-            await asyncio.to_thread(sites.fail_over)
-            producer = AsyncProducer(transactional_id="billing", **sites.servers)
-            async with producer, producer.transaction(consumer) as transaction:
-                pass
-            assert not transaction.committed
-            assert [int((await anext(consumer)).value) for _ in NEW] == list(NEW)
-
-    asyncio.run(asyncio.wait_for(process(), WAIT_S))
+async def test_a_transaction_for_lost_records_is_aborted(sites: Sites) -> None:
+    async with (
+        asyncio.timeout(WAIT_S),
+        AsyncConsumer(group_id="group", enable_auto_commit=False, **sites.servers) as consumer,
+    ):
+        consumer.assign([ORDERS])  # without a generation, only the cluster id fences its offsets
+        assert [int((await anext(consumer)).value) for _ in LOST] == list(LOST)
+        await asyncio.to_thread(sites.fail_over)
+        producer = AsyncProducer(transactional_id="billing", **sites.servers)
+        async with producer, producer.transaction(consumer) as transaction:
+            pass
+        assert not transaction.committed
+        assert [int((await anext(consumer)).value) for _ in NEW] == list(NEW)
     assert sites.committed() == KEPT.stop

@@ -63,11 +63,11 @@ def test_a_running_registry_follows_the_restores_of_its_topic(tmp_path: Path) ->
 
 
 @pytest.mark.rules("51")
-def test_a_running_registry_follows_a_restore_from_the_bucket() -> None:
+async def test_a_running_registry_follows_a_restore_from_the_bucket() -> None:
     async def configure(store: Store, subject: str) -> None:
         await store.write(lambda state: set_config(state, subject, {"compatibility": "FULL"}))
 
-    async def run(cluster: LocalCluster) -> None:
+    with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
         store = Store(ClusterLog({"bootstrap_servers": cluster.bootstrap_servers}), timeout_s=WAIT_S)
         try:
             await store.start()
@@ -85,16 +85,15 @@ def test_a_running_registry_follows_a_restore_from_the_bucket() -> None:
         finally:
             await store.close()
 
-    with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
-        asyncio.run(run(cluster))
-
 
 @pytest.mark.rules("51")
-def test_late_news_of_a_restore_stops_its_write_but_needs_no_second_reload(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_late_news_of_a_restore_stops_its_write_but_needs_no_second_reload(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """During a reload, the registry cannot tell whether another write has succeeded."""
     describe_topics = AsyncAdmin.describe_topics
 
-    async def run(cluster: LocalCluster) -> None:
+    with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
         log = ClusterLog({"bootstrap_servers": cluster.bootstrap_servers})
 
         async def describe_after_a_reload(admin: AsyncAdmin, names: list[str]) -> list[TopicInfo]:
@@ -113,6 +112,3 @@ def test_late_news_of_a_restore_stops_its_write_but_needs_no_second_reload(monke
             assert await log.end_offset() == 1
         finally:
             await log.close()
-
-    with LocalCluster(1, 1, combined=True, bucket=True, spare=False) as cluster:
-        asyncio.run(run(cluster))

@@ -1,6 +1,5 @@
 """The schema registry's topic on real brokers: its settings and its loss."""
 
-import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -34,22 +33,19 @@ async def started_store(cluster: LocalCluster, topic: str) -> AsyncIterator[Stor
         await store.close()
 
 
-def start_and_stop(cluster: LocalCluster, topic: str) -> None:
-    async def run() -> None:
-        async with started_store(cluster, topic):
-            pass
-
-    asyncio.run(run())
+async def start_and_stop(cluster: LocalCluster, topic: str) -> None:
+    async with started_store(cluster, topic):
+        pass
 
 
 @pytest.mark.rules("47")
 @pytest.mark.parametrize("policy", [None, "delete", "compact"])
-def test_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: str | None) -> None:
+async def test_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: str | None) -> None:
     topic = f"new-{policy}"
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         if policy is not None:
             admin.create_topics([NewTopic(topic, topic_configs={"cleanup.policy": policy})])
-        start_and_stop(cluster, topic)
+        await start_and_stop(cluster, topic)
 
         def settings() -> set[tuple[str, str]]:
             [entries] = admin.describe_configs([ConfigResource("TOPIC", topic)]).values()
@@ -67,16 +63,16 @@ def test_the_topic_becomes_compacted_and_flushed(cluster: LocalCluster, policy: 
         (NewTopic("hasty", 1, topic_configs={"cleanup.policy": "compact", "delete.retention.ms": "0"}), "too short"),
     ],
 )
-def test_a_wrong_topic_is_refused(cluster: LocalCluster, topic: NewTopic, reason: str) -> None:
+async def test_a_wrong_topic_is_refused(cluster: LocalCluster, topic: NewTopic, reason: str) -> None:
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([topic])
     with Producer(bootstrap_servers=cluster.bootstrap_servers) as producer:
         producer.send(topic.name, b"value", b"key").get()
     with pytest.raises(UnusableTopicError, match=reason):
-        start_and_stop(cluster, topic.name)
+        await start_and_stop(cluster, topic.name)
 
 
-def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -> None:
+async def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -> None:
     async def start(arguments: dict[str, Any], topic: str) -> None:
         store = Store(ClusterLog(arguments, topic))
         try:
@@ -89,12 +85,12 @@ def test_the_documented_permissions_suffice_unless_the_topic_must_be_changed() -
             secure.allow("app", "create", "read", "write", "describe_configs", topic=topic)
         arguments = secure.client_settings("klamm")
         for _ in range(2):  # the second time, the topic exists
-            asyncio.run(start(arguments, "new"))
+            await start(arguments, "new")
         with Admin(**secure.client_settings("klamm", "admin")) as admin:
             unflushed = {"cleanup.policy": "compact", "flush.messages": str(2**63 - 1)}
             admin.create_topics([NewTopic("unflushed", topic_configs=unflushed)])
         with pytest.raises(UnusableTopicError, match=r"flush\.messages=1"):
-            asyncio.run(start(arguments, "unflushed"))
+            await start(arguments, "unflushed")
 
 
 async def test_nothing_is_written_to_a_topic_that_was_created_again(cluster: LocalCluster) -> None:

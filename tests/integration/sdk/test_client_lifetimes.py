@@ -87,8 +87,8 @@ def test_closing_a_share_consumer_ends_its_waiting_calls(klamm: Kit) -> None:
 
 
 @pytest.mark.usefixtures("queue")
-def test_dropped_clients_finish_their_work_and_disconnect(klamm: Kit) -> None:
-    async def use_and_drop(observer: Admin) -> None:
+async def test_dropped_clients_finish_their_work_and_disconnect(klamm: Kit) -> None:
+    with Admin() as observer:
         admin = Admin(client_id="dropped")
         admin.list_topics()
         worker = ShareConsumer("mails", group_id="mailers", client_id="dropped")
@@ -102,9 +102,6 @@ def test_dropped_clients_finish_their_work_and_disconnect(klamm: Kit) -> None:
         await asyncio.gather(*futures)
         await until(lambda: not observer.list_connections("dropped").connections)
         assert [reference() for reference in references] == [None] * 4
-
-    with Admin() as observer:
-        asyncio.run(use_and_drop(observer))
     assert values(klamm) == [b"a", b"b"]
 
 

@@ -242,20 +242,17 @@ def test_the_guides_threads_all_work_at_once(klamm: Kit) -> None:
 
 @pytest.mark.klamm(brokers=1, settings={"group.min.session.timeout.ms": 1000})
 @pytest.mark.parametrize(("transactional_id", "concurrency"), [(None, 1), ("billing-1", 50)])
-def test_a_handler_that_blocks_the_loop_is_not_repeated_for_ever(
+async def test_a_handler_that_blocks_the_loop_is_not_repeated_for_ever(
     klamm: Kit, transactional_id: str | None, concurrency: int
 ) -> None:
     async def block(record: ConsumerRecord) -> None:
         if record.offset == 1:
             time.sleep(3)  # noqa: ASYNC251
 
-    async def serve() -> None:
+    klamm.topic("orders", partitions=1).seed(["quick", "slow", "quick"])
+    with pytest.raises(KafkaConfigurationError, match=r"offset 1 .* session_timeout_ms"):
         session: dict[str, Any] = {"session_timeout_ms": 1500, "heartbeat_interval_ms": 200}
         consumer = AsyncConsumer("orders", group_id="billing", auto_offset_reset="earliest", **session)
         async with consumer, AsyncProducer(transactional_id=transactional_id) as producer:
             await consumer.run(block, producer, concurrency=concurrency)
-
-    klamm.topic("orders", partitions=1).seed(["quick", "slow", "quick"])
-    with pytest.raises(KafkaConfigurationError, match=r"offset 1 .* session_timeout_ms"):
-        asyncio.run(serve())
     assert klamm.group("billing").committed() == {("orders", 0): 1}

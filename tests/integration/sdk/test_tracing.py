@@ -87,18 +87,15 @@ def test_failures_are_recorded(cluster: LocalCluster, spans: InMemorySpanExporte
     assert (span.attributes or {})["error.type"] == "MESSAGE_TOO_LARGE"
 
 
-def test_asyncio(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
-    async def main() -> None:
-        settings = {"bootstrap_servers": cluster.bootstrap_servers}
-        async with AsyncProducer(**settings) as producer:
-            await producer.send_and_wait("letters", b"dear")
-        async with AsyncConsumer("letters", **settings, auto_offset_reset="earliest") as consumer:
-            for records in (await consumer.poll(WAIT_MS)).values():
-                for record in records:
-                    with consumer.processing(record):
-                        pass
-
-    asyncio.run(main())
+async def test_asyncio(cluster: LocalCluster, spans: InMemorySpanExporter) -> None:
+    settings = {"bootstrap_servers": cluster.bootstrap_servers}
+    async with AsyncProducer(**settings) as producer:
+        await producer.send_and_wait("letters", b"dear")
+    async with AsyncConsumer("letters", **settings, auto_offset_reset="earliest") as consumer:
+        for records in (await consumer.poll(WAIT_MS)).values():
+            for record in records:
+                with consumer.processing(record):
+                    pass
     (sent,), (processed,) = named(spans, "send letters"), named(spans, "process letters")
     assert [link.context.span_id for link in processed.links] == [sent.context.span_id]
 
@@ -166,7 +163,7 @@ def test_the_span_of_a_list_links_to_the_senders(spans: InMemorySpanExporter, to
 
 
 @pytest.mark.parametrize(("concurrency", "transactional_id"), [(1, None), (2, None), (2, "traced")])
-def test_an_async_run_continues_the_trace(
+async def test_an_async_run_continues_the_trace(
     spans: InMemorySpanExporter, topic: str, concurrency: int, transactional_id: str | None
 ) -> None:
     producer = AsyncProducer(transactional_id=transactional_id)
@@ -179,11 +176,8 @@ def test_an_async_run_continues_the_trace(
         consumer.wakeup()
         return producer.send("results", record.value)
 
-    async def main() -> None:
-        async with producer, consumer:
-            await consumer.run(handle, producer, concurrency=concurrency)
-
-    asyncio.run(main())
+    async with producer, consumer:
+        await consumer.run(handle, producer, concurrency=concurrency)
     assert_results_continue_the_traces(spans, topic)
 
 
@@ -208,17 +202,14 @@ def test_a_loop_continues_the_trace_until_it_is_left(spans: InMemorySpanExporter
     assert_results_continue_the_traces(spans, topic)
 
 
-def test_an_async_loop_continues_the_trace_until_it_is_left(spans: InMemorySpanExporter, topic: str) -> None:
-    async def main() -> None:
-        async with AsyncProducer() as producer, AsyncConsumer(topic, auto_offset_reset="earliest") as consumer:
-            with trace.get_tracer("test").start_as_current_span("main") as outer:
-                async for record in consumer:
-                    await producer.send("results", record.value)
-                    if record.offset == 1:
-                        break
-                assert trace.get_current_span() is outer
-
-    asyncio.run(main())
+async def test_an_async_loop_continues_the_trace_until_it_is_left(spans: InMemorySpanExporter, topic: str) -> None:
+    async with AsyncProducer() as producer, AsyncConsumer(topic, auto_offset_reset="earliest") as consumer:
+        with trace.get_tracer("test").start_as_current_span("main") as outer:
+            async for record in consumer:
+                await producer.send("results", record.value)
+                if record.offset == 1:
+                    break
+            assert trace.get_current_span() is outer
     assert_results_continue_the_traces(spans, topic)
 
 

@@ -86,17 +86,7 @@ def two_workers(tmp_path: Path) -> Iterator[int]:
             node.terminate()
 
 
-def test_a_deleted_user_is_disconnected_from_every_worker(two_workers: int) -> None:
-    async def main(admin: Admin) -> None:
-        async with AsyncExitStack() as stack:
-            ports = (two_workers + 2, two_workers + 3)
-            thieves = [await stack.enter_async_context(KafkaClient.connect("127.0.0.1", port)) for port in ports]
-            for thief in thieves:
-                await log_in(thief, "ops", "stolen")
-            await asyncio.to_thread(admin.delete_password, "ops")
-            for thief in thieves:
-                assert await thief.is_closed()
-
+async def test_a_deleted_user_is_disconnected_from_every_worker(two_workers: int) -> None:
     with Admin(bootstrap_servers=f"127.0.0.1:{two_workers}") as admin:
 
         def metadata_offsets() -> list[int]:
@@ -106,7 +96,14 @@ def test_a_deleted_user_is_disconnected_from_every_worker(two_workers: int) -> N
         admin.set_password("ops", "stolen")
         with_user = max(metadata_offsets())
         wait_for(lambda: min(metadata_offsets()) >= with_user)
-        asyncio.run(main(admin))
+        async with AsyncExitStack() as stack:
+            ports = (two_workers + 2, two_workers + 3)
+            thieves = [await stack.enter_async_context(KafkaClient.connect("127.0.0.1", port)) for port in ports]
+            for thief in thieves:
+                await log_in(thief, "ops", "stolen")
+            await asyncio.to_thread(admin.delete_password, "ops")
+            for thief in thieves:
+                assert await thief.is_closed()
 
 
 def test_a_service_gets_a_new_password_without_a_failed_write(cluster: LocalCluster, tmp_path: Path) -> None:

@@ -3,7 +3,6 @@
 The rows for Django are tested in tasks/test_django.py, which has the environment for it.
 """
 
-import asyncio
 import re
 import signal
 from collections.abc import Callable, Iterator
@@ -376,14 +375,12 @@ def test_commands_name_the_missing_permission(observer: User, command: str, perm
     assert f"User:{observer.name} needs {permission}" in klamm_as(observer, command, exit_code=1)
 
 
-def test_a_refusal_does_not_reveal_the_name_behind_an_id(admin: Admin, observer: User) -> None:
+async def test_a_refusal_does_not_reveal_the_name_behind_an_id(admin: Admin, observer: User) -> None:
     [topic] = admin.describe_topics(["mails"])
     request = DeleteTopicsRequest(command={"topics": [{"topic_id": topic.topic_id.bytes}, {"name": "mails"}]})
 
-    async def delete() -> Any:
-        async with AsyncAdmin(**observer.settings) as client:
-            return await client._call("DeleteTopics", request, None)
-
-    by_id, by_name = asyncio.run(delete()).result.topics
+    async with AsyncAdmin(**observer.settings) as client:
+        response = await client._call("DeleteTopics", request, None)
+    by_id, by_name = response.result.topics
     assert f"User:{observer.name} needs Delete" in by_id.error_message and "mails" not in str(by_id)
     assert by_name.error_message == f"User:{observer.name} needs Delete on the topic mails"

@@ -1,6 +1,5 @@
 """No secret leaves the nodes, and the one that signs login tokens can be replaced."""
 
-import asyncio
 import gzip
 import re
 import shlex
@@ -177,24 +176,21 @@ def test_a_standby_has_no_secret(cluster: LocalCluster, tmp_path: Path) -> None:
         assert_has_no_secret(said.encode() + contents(files), cluster)
 
 
-def test_the_console_shows_no_secret_and_replaces_the_signing_one(cluster: LocalCluster) -> None:
+async def test_the_console_shows_no_secret_and_replaces_the_signing_one(cluster: LocalCluster) -> None:
     settings = cluster.client_settings("klamm", "admin")
     login = {"user": settings.pop("sasl_plain_username"), "password": settings.pop("sasl_plain_password")}
     before = image_in_nodes(cluster)
 
-    async def main() -> None:
-        visitors = Visitors(settings, None, with_login=True)
-        async with browser(visitors) as client:
-            await client.post("/login", data=login)
-            pages = "".join([(await client.get(page)).text for page in ("/brokers", "/brokers/1", "/access")])
-            assert f"{OF_LISTENER}ssl.key.password" in pages
-            assert_has_no_secret(pages.encode(), cluster)
-            form_token = re.findall(r'name="token" value="([^"]+)"', pages)[-1]
-            await client.post("/access/secret", data={"token": form_token})
-            assert "bob" in (await client.get("/access")).text
-        await visitors.close()
-
-    asyncio.run(main())
+    visitors = Visitors(settings, None, with_login=True)
+    async with browser(visitors) as client:
+        await client.post("/login", data=login)
+        pages = "".join([(await client.get(page)).text for page in ("/brokers", "/brokers/1", "/access")])
+        assert f"{OF_LISTENER}ssl.key.password" in pages
+        assert_has_no_secret(pages.encode(), cluster)
+        form_token = re.findall(r'name="token" value="([^"]+)"', pages)[-1]
+        await client.post("/access/secret", data={"token": form_token})
+        assert "bob" in (await client.get("/access")).text
+    await visitors.close()
     assert not accepts_tokens_from(before, cluster)
 
 

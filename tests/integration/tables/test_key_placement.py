@@ -84,29 +84,26 @@ def test_partitions_are_added_under_keys_only_by_force_and_then_keys_are_refused
         write("customers", TOMBSTONES, registry_url="", **servers)
 
 
-def test_the_console_refuses_both_until_the_user_insists(servers):
-    async def main():
-        visitors = Visitors(servers, None, with_login=False, contents=Contents(None))
-        async with browser(visitors) as client:
+async def test_the_console_refuses_both_until_the_user_insists(servers):
+    visitors = Visitors(servers, None, with_login=False, contents=Contents(None))
+    async with browser(visitors) as client:
 
-            async def post(action, **fields):
-                page = (await client.get("/topics/customers")).text
-                name, token = re.search(r'<input type="hidden" name="(\w+)" value="([^"]{16,})"', page).groups()
-                form = {name: token, **fields}
-                return (await client.post(f"/topics/customers/{action}", data=form, headers=as_json)).text
+        async def post(action, **fields):
+            page = (await client.get("/topics/customers")).text
+            name, token = re.search(r'<input type="hidden" name="(\w+)" value="([^"]{16,})"', page).groups()
+            form = {name: token, **fields}
+            return (await client.post(f"/topics/customers/{action}", data=form, headers=as_json)).text
 
-            as_json = {"accept": "application/json"}
-            await client.get(f"/?token={visitors.token}")
-            try:
-                record = {"key": KEYS[0], "value": "lane"}
-                assert "use the partitioner consistent_random" in await post("messages", **record)
-                assert "is in partition" in await post("messages", **record, partitioner="consistent_random")
-                assert "Nothing was changed" in await post("partitions", partitions="4")
-                assert "has 4 partitions" in await post("partitions", partitions="4", force="on")
-            finally:
-                await visitors.close()
-
-    asyncio.run(main())
+        as_json = {"accept": "application/json"}
+        await client.get(f"/?token={visitors.token}")
+        try:
+            record = {"key": KEYS[0], "value": "lane"}
+            assert "use the partitioner consistent_random" in await post("messages", **record)
+            assert "is in partition" in await post("messages", **record, partitioner="consistent_random")
+            assert "Nothing was changed" in await post("partitions", partitions="4")
+            assert "has 4 partitions" in await post("partitions", partitions="4", force="on")
+        finally:
+            await visitors.close()
     assert kept_values(servers) == len(KEYS)
 
 
@@ -122,28 +119,26 @@ def test_the_producer_refuses_tombstones_that_would_miss(servers):
     assert kept_values(servers) == 0
 
 
-def test_the_async_producer_checks_each_topic_once_and_keeps_the_order(servers, monkeypatch):
+async def test_the_async_producer_checks_each_topic_once_and_keeps_the_order(servers, monkeypatch):
     checked = []
 
     def judge(topic, keys, *more):
         checked.append((topic, len(keys)))
         return reason_keys_would_miss(topic, keys, *more)
 
-    async def send():
-        async with AsyncProducer(**servers) as producer:
-            for _ in range(2):
-                with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
-                    await producer.send("customers", None, b"ann")
-            await producer.send_and_wait("customers", None, b"ann", partition=0)
-            await producer.send_and_wait("events", None, b"ann")
-            await producer.send_and_wait("users", b"first", b"ann")
-            sent = await asyncio.gather(*(producer.send_and_wait("users", each, b"ann") for each in (None, b"a", None)))
-            return [each.offset for each in sent]
-
     monkeypatch.setattr("klamm.client.tombstone_check.reason_keys_would_miss", judge)
     with Admin(**servers) as admin:
         admin.create_topics([NewTopic("users", 3, -1, {}, {"cleanup.policy": "compact"}), NewTopic("events", 3, -1)])
-    assert asyncio.run(send()) == [1, 2, 3]
+    async with AsyncProducer(**servers) as producer:
+        for _ in range(2):
+            with pytest.raises(KafkaError, match='partitioner="consistent_random"'):
+                await producer.send("customers", None, b"ann")
+        await producer.send_and_wait("customers", None, b"ann", partition=0)
+        await producer.send_and_wait("events", None, b"ann")
+        await producer.send_and_wait("users", b"first", b"ann")
+        sent = await asyncio.gather(*(producer.send_and_wait("users", each, b"ann") for each in (None, b"a", None)))
+        offsets = [each.offset for each in sent]
+    assert offsets == [1, 2, 3]
     assert checked == [("customers", len(KEYS)), ("events", 0), ("users", 1)]
 
 

@@ -1,6 +1,5 @@
 """Faults and moved time stay out of real clusters, and a test cluster says that it is one."""
 
-import asyncio
 import subprocess
 import sys
 import time
@@ -70,7 +69,9 @@ def test_a_node_with_certificates_refuses_the_option(tmp_path: Path, program: st
 
 
 @pytest.mark.parametrize(("made_with", "refusal"), [(Path("socket"), "of a test cluster"), (None, "of a real cluster")])
-def test_a_data_folder_stays_with_its_kind_of_cluster(tmp_path: Path, made_with: Path | None, refusal: str) -> None:
+async def test_a_data_folder_stays_with_its_kind_of_cluster(
+    tmp_path: Path, made_with: Path | None, refusal: str
+) -> None:
     config = BrokerConfig.from_properties({"node.id": "1", "log.dirs": str(tmp_path), CONTROLLERS: "127.0.0.1:1"})
 
     async def use(testing: Path | None) -> None:
@@ -82,27 +83,24 @@ def test_a_data_folder_stays_with_its_kind_of_cluster(tmp_path: Path, made_with:
         finally:
             await server.stop()
 
-    asyncio.run(use(made_with))
+    await use(made_with)
     with pytest.raises(LogDirectoryError, match=refusal):
-        asyncio.run(use(None if made_with else Path("socket")))
-    asyncio.run(use(made_with))
+        await use(None if made_with else Path("socket"))
+    await use(made_with)
 
 
-def test_the_status_the_console_and_a_metric_say_test_cluster(klamm: Kit) -> None:
-    async def page() -> None:
-        visitors = Visitors({"bootstrap_servers": klamm.grpc_bootstrap_servers}, None, with_login=False)
-        async with browser(visitors) as client:
-
-            async def says_so() -> bool:
-                return 'time.">test cluster<' in (await client.get(f"/topics?token={visitors.token}")).text
-
-            try:
-                await async_wait_until(says_so)
-            finally:
-                await visitors.close()
-
+async def test_the_status_the_console_and_a_metric_say_test_cluster(klamm: Kit) -> None:
     status = run_klamm("status", "--bootstrap-servers", klamm.grpc_bootstrap_servers)
     assert status.returncode == 0 and "this is a test cluster" in status.stdout
     assert klamm.cluster.describe().is_test_cluster
     assert "klamm_test_cluster 1" in metrics(klamm.cluster)
-    asyncio.run(page())
+    visitors = Visitors({"bootstrap_servers": klamm.grpc_bootstrap_servers}, None, with_login=False)
+    async with browser(visitors) as client:
+
+        async def says_so() -> bool:
+            return 'time.">test cluster<' in (await client.get(f"/topics?token={visitors.token}")).text
+
+        try:
+            await async_wait_until(says_so)
+        finally:
+            await visitors.close()

@@ -18,6 +18,8 @@ from klamm.faults.fault_rule import Action, FaultRule, Selector
 from klamm.proto import errors
 from klamm.testing import Kit
 
+type AsyncTest = Callable[..., Coroutine[Any, Any, None]]
+
 TRIES_ALL = bool(os.environ.get("ALL_FAULTS"))
 ORDERS = TopicPartition("orders", 0)
 ACTIONS = {
@@ -58,18 +60,15 @@ def cells(**faults: str) -> pytest.MarkDecorator:
     )
 
 
-def only_with_all_faults(test: Callable[..., None]) -> Callable[..., None] | None:
+def only_with_all_faults(test: AsyncTest) -> AsyncTest | None:
     return test if TRIES_ALL else None
 
 
-def in_event_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
+def closes_clients(test: AsyncTest) -> AsyncTest:
     @functools.wraps(test)
-    def run(cell: Cell, **arguments: Any) -> None:
-        async def main() -> None:
-            async with cell.clients:
-                await test(cell, **arguments)
-
-        asyncio.run(main())
+    async def run(cell: Cell, **arguments: Any) -> None:
+        async with cell.clients:
+            await test(cell, **arguments)
 
     return run
 
@@ -172,7 +171,7 @@ async def read(consumer: Client, until: str = "7") -> str:
 
 
 @cells(Produce=TEMPORARY, InitProducerId=f"{ON_THE_WAY} late", Metadata=ON_THE_WAY)
-@in_event_loop
+@closes_clients
 async def test_each_record_is_written_once_and_in_order(cell: Cell) -> None:
     producer = await cell.producer()
     cell.aim(nth=2 if cell.api == "Produce" else 1)
@@ -183,7 +182,7 @@ async def test_each_record_is_written_once_and_in_order(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(Produce=TEMPORARY)
-@in_event_loop
+@closes_clients
 async def test_without_idempotence_no_record_is_lost(cell: Cell) -> None:
     producer = await cell.producer(enable_idempotence=False)
     await send(producer, "0")
@@ -195,7 +194,7 @@ async def test_without_idempotence_no_record_is_lost(cell: Cell) -> None:
 
 
 @cells(Produce="MESSAGE_TOO_LARGE UNKNOWN_SERVER_ERROR TOPIC_AUTHORIZATION_FAILED")
-@in_event_loop
+@closes_clients
 async def test_a_a_refused_record_fails_alone(cell: Cell) -> None:
     producer = await cell.producer()
     cell.aim(nth=2)
@@ -211,7 +210,7 @@ async def test_a_a_refused_record_fails_alone(cell: Cell) -> None:
     FindCoordinator=f"{ON_THE_WAY} COORDINATOR_NOT_AVAILABLE",
     **dict.fromkeys(("InitProducerId", "TxnOffsetCommit", "EndTxn"), f"{ON_THE_WAY} late {COORDINATOR}"),
 )
-@in_event_loop
+@closes_clients
 async def test_d_f_transactions_end_as_the_program_says(cell: Cell) -> None:
     cell.aim()
     producer = await cell.producer(transactional_id="billing-1")
@@ -233,7 +232,7 @@ async def test_d_f_transactions_end_as_the_program_says(cell: Cell) -> None:
 
 
 @cells(TxnOffsetCommit="late")
-@in_event_loop
+@closes_clients
 async def test_f_late_offsets_do_not_replace_newer_ones_of_their_transaction(cell: Cell) -> None:
     producer = await cell.producer(transactional_id="billing-1")
     cell.aim()
@@ -249,7 +248,7 @@ async def test_f_late_offsets_do_not_replace_newer_ones_of_their_transaction(cel
     Produce="MESSAGE_TOO_LARGE UNKNOWN_SERVER_ERROR TOPIC_AUTHORIZATION_FAILED",
     TxnOffsetCommit="GROUP_AUTHORIZATION_FAILED",
 )
-@in_event_loop
+@closes_clients
 async def test_b_c_a_refusal_aborts_its_transaction_and_no_other(cell: Cell) -> None:
     producer = await cell.producer(transactional_id="billing-1")
     await producer.begin_transaction()
@@ -279,7 +278,7 @@ async def test_b_c_a_refusal_aborts_its_transaction_and_no_other(cell: Cell) -> 
     Fetch=f"{ON_THE_WAY} {LEADER}",
     Metadata=ON_THE_WAY,
 )
-@in_event_loop
+@closes_clients
 async def test_e_a_group_goes_on_at_its_committed_offset(cell: Cell) -> None:
     cell.seed(committed=2)
     cell.aim(nth=2 if cell.api == "JoinGroup" else 1)  # the first one only gets a member id
@@ -290,7 +289,7 @@ async def test_e_a_group_goes_on_at_its_committed_offset(cell: Cell) -> None:
 
 
 @cells(ListOffsets=f"{ON_THE_WAY} {LEADER}")
-@in_event_loop
+@closes_clients
 async def test_g_offsets_that_are_looked_up_are_right(cell: Cell) -> None:
     cell.seed(committed=2)
     consumer = await cell.consumer(auto_offset_reset="earliest")
@@ -304,7 +303,7 @@ async def test_g_offsets_that_are_looked_up_are_right(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(Heartbeat="lost NOT_COORDINATOR REBALANCE_IN_PROGRESS UNKNOWN_MEMBER_ID ILLEGAL_GENERATION")
-@in_event_loop
+@closes_clients
 async def test_a_member_reads_again_only_if_it_has_lost_its_partitions(cell: Cell) -> None:
     cell.seed(committed=2)
     consumer = await cell.consumer("orders", group_id="billing", enable_auto_commit=True)
@@ -326,7 +325,7 @@ async def test_a_member_reads_again_only_if_it_has_lost_its_partitions(cell: Cel
 
 @only_with_all_faults
 @cells(Fetch="OFFSET_OUT_OF_RANGE")
-@in_event_loop
+@closes_clients
 async def test_h_an_offset_out_of_range_is_reset(cell: Cell) -> None:
     cell.seed(committed=2)
     cell.aim()
@@ -341,7 +340,7 @@ async def test_h_an_offset_out_of_range_is_reset(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(Fetch="OFFSET_OUT_OF_RANGE CORRUPT_MESSAGE")
-@in_event_loop
+@closes_clients
 async def test_a_refused_fetch_raises_once(cell: Cell) -> None:
     cell.seed(committed=2)
     cell.aim()
@@ -353,7 +352,7 @@ async def test_a_refused_fetch_raises_once(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(OffsetCommit="REBALANCE_IN_PROGRESS UNKNOWN_MEMBER_ID")
-@in_event_loop
+@closes_clients
 async def test_a_refused_commit_raises(cell: Cell) -> None:
     cell.seed(committed=2)
     consumer = await cell.consumer("orders", group_id="billing")
@@ -366,7 +365,7 @@ async def test_a_refused_commit_raises(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(OffsetCommit="lost NOT_COORDINATOR REBALANCE_IN_PROGRESS")
-@in_event_loop
+@closes_clients
 async def test_automatic_commits_catch_up(cell: Cell) -> None:
     cell.seed(committed=2)
     cell.aim()
@@ -382,7 +381,7 @@ async def test_automatic_commits_catch_up(cell: Cell) -> None:
 
 @only_with_all_faults
 @cells(OffsetCommit="REBALANCE_IN_PROGRESS UNKNOWN_MEMBER_ID")
-@in_event_loop
+@closes_clients
 async def test_i_a_refused_commit_at_close_is_only_logged(cell: Cell, caplog: pytest.LogCaptureFixture) -> None:
     cell.seed(committed=2)
     consumer = await cell.consumer("orders", group_id="billing", enable_auto_commit=True)

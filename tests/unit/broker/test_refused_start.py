@@ -115,7 +115,9 @@ def test_the_folder_of_another_cluster(folder: Path) -> None:
     asyncio.run(refused(folder, LogDirectoryError, f"has data of another cluster .{'x' * 22}, not {CLUSTER_ID}"))
 
 
-def test_no_controller_answers(folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
+async def test_no_controller_answers(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     monkeypatch.setattr("klamm.broker.membership.controller_client.WAIT_WARNING_MS", 0)
     properties = {
         "node.id": "1",
@@ -124,16 +126,13 @@ def test_no_controller_answers(folder: Path, monkeypatch: pytest.MonkeyPatch, ca
         "controller.quorum.bootstrap.servers": "127.0.0.1:1",
     }
 
-    async def stop_while_it_waits() -> None:
-        server = BrokerServer(BrokerConfig.from_properties(properties))
-        starting = asyncio.create_task(server.start_or_stop())
-        await until(lambda: "correct controller.quorum.bootstrap.servers" in caplog.text)
-        server.request_stop()
-        assert await starting is None
-        await server.stop()
-
     before = folder_state(folder)
-    asyncio.run(stop_while_it_waits())
+    server = BrokerServer(BrokerConfig.from_properties(properties))
+    starting = asyncio.create_task(server.start_or_stop())
+    await until(lambda: "correct controller.quorum.bootstrap.servers" in caplog.text)
+    server.request_stop()
+    assert await starting is None
+    await server.stop()
     assert folder_state(folder) == before
 
 

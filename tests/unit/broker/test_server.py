@@ -44,7 +44,7 @@ class Recorder:
         return call
 
 
-def stopped(
+async def stopped(
     tmp_path: Path,
     *,
     fails_in: str = "",
@@ -60,41 +60,38 @@ def stopped(
     path.write_text(f"node.id=1\nlog.dirs={tmp_path}\ncontroller.quorum.bootstrap.servers=127.0.0.1:9292\n")
     calls: list[str] = []
 
-    async def main() -> BrokerServer:
-        server = BrokerServer(BrokerConfig.load(path))
-        logged = asyncio.Event()
-        handler = logging.Handler()
-        handler.emit = lambda record: logged.set() if until in record.getMessage() else None  # type: ignore[method-assign]
-        logging.getLogger("klamm.broker.server").addHandler(handler)
+    server = BrokerServer(BrokerConfig.load(path))
+    logged = asyncio.Event()
+    handler = logging.Handler()
+    handler.emit = lambda record: logged.set() if until in record.getMessage() else None  # type: ignore[method-assign]
+    logging.getLogger("klamm.broker.server").addHandler(handler)
 
-        async def on_call(call: str) -> None:
-            if call == fails_in:
-                server._fail(KafkaStorageError("the disk is gone"))
-            if call == hangs_in:
-                await asyncio.wait_for(logged.wait(), 10)
+    async def on_call(call: str) -> None:
+        if call == fails_in:
+            server._fail(KafkaStorageError("the disk is gone"))
+        if call == hangs_in:
+            await asyncio.wait_for(logged.wait(), 10)
 
-        components: Any = SimpleNamespace(
-            stall_watch=SimpleNamespace(stop=lambda: None), jobs=SimpleNamespace(shutdown=lambda: None)
-        )
-        components.tiering = None
-        names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
-        for name in (*names.split(), "forwarder", "movers", "controller"):
-            setattr(components, name, Recorder(name, calls, on_call))
-        for name in ("kafka", "grpc", "log_dirs"):
-            setattr(server, f"_{name}", Recorder(name, calls, on_call))
-        server._components = components
-        server._grpc.health = Health(())
-        if serving:
-            server._readiness = Readiness(server._config, components, server._workers, SystemClock())
-        server.request_stop()
-        try:
-            await server.wait_for_stop()
-            await server.stop()
-        finally:
-            logging.getLogger("klamm.broker.server").removeHandler(handler)
-        return server
-
-    return asyncio.run(main()), calls
+    components: Any = SimpleNamespace(
+        stall_watch=SimpleNamespace(stop=lambda: None), jobs=SimpleNamespace(shutdown=lambda: None)
+    )
+    components.tiering = None
+    names = "lifecycle transactions groups replica_manager service metadata metrics metadata_store share_manager"
+    for name in (*names.split(), "forwarder", "movers", "controller"):
+        setattr(components, name, Recorder(name, calls, on_call))
+    for name in ("kafka", "grpc", "log_dirs"):
+        setattr(server, f"_{name}", Recorder(name, calls, on_call))
+    server._components = components
+    server._grpc.health = Health(())
+    if serving:
+        server._readiness = Readiness(server._config, components, server._workers, SystemClock())
+    server.request_stop()
+    try:
+        await server.wait_for_stop()
+        await server.stop()
+    finally:
+        logging.getLogger("klamm.broker.server").removeHandler(handler)
+    return server, calls
 
 
 async def test_brokers_may_have_a_port_for_each_other_without_certificates(tmp_path: Path) -> None:
@@ -141,36 +138,36 @@ def test_the_receive_buffer_raises_the_window_for_clients_as_far_as_memory_allow
 
 
 @pytest.mark.rules("26")
-def test_leaderships_are_handed_over_first_and_the_clean_marker_comes_last(tmp_path: Path) -> None:
-    server, calls = stopped(tmp_path)
+async def test_leaderships_are_handed_over_first_and_the_clean_marker_comes_last(tmp_path: Path) -> None:
+    server, calls = await stopped(tmp_path)
     assert calls[:2] == ["movers.stop finishes_steps=True", "lifecycle.controlled_shutdown"]
     assert calls[-2:] == ["log_dirs.shutdown broker_epoch=7 clean=True", "controller.close"]
     assert server.failure is None
 
 
 @pytest.mark.rules("26")
-def test_the_kafka_listener_closes_after_waiting_requests_were_answered(tmp_path: Path) -> None:
-    _, calls = stopped(tmp_path)
+async def test_the_kafka_listener_closes_after_waiting_requests_were_answered(tmp_path: Path) -> None:
+    _, calls = await stopped(tmp_path)
     stop = calls.index("kafka.stop")
     assert calls.index("lifecycle.controlled_shutdown") < calls.index("groups.shutdown") < stop
     assert calls.index("replica_manager.shutdown") < stop < calls.index("log_dirs.shutdown broker_epoch=7 clean=True")
 
 
 @pytest.mark.rules("26")
-def test_streams_end_after_waiting_requests_were_answered(tmp_path: Path) -> None:
+async def test_streams_end_after_waiting_requests_were_answered(tmp_path: Path) -> None:
     """Streams end before the server stops: it would give open streams all the time that is allowed."""
-    _, calls = stopped(tmp_path)
+    _, calls = await stopped(tmp_path)
     assert calls.index("replica_manager.shutdown") < calls.index("service.shutdown") < calls.index("grpc.stop")
 
 
-def test_no_metadata_comes_once_the_replicas_have_stopped(tmp_path: Path) -> None:
+async def test_no_metadata_comes_once_the_replicas_have_stopped(tmp_path: Path) -> None:
     """New metadata would start fetchers that nobody stops. They would write to logs that are being closed as clean."""
-    _, calls = stopped(tmp_path)
+    _, calls = await stopped(tmp_path)
     assert calls.index("metadata.stop") < calls.index("replica_manager.shutdown")
 
 
-def test_members_are_sent_elsewhere_before_the_replicas_stop(tmp_path: Path) -> None:
-    _, calls = stopped(tmp_path)
+async def test_members_are_sent_elsewhere_before_the_replicas_stop(tmp_path: Path) -> None:
+    _, calls = await stopped(tmp_path)
     order = [
         "lifecycle.controlled_shutdown",
         "transactions.shutdown",
@@ -180,27 +177,29 @@ def test_members_are_sent_elsewhere_before_the_replicas_stop(tmp_path: Path) -> 
     assert [call for call in calls if call in order] == order
 
 
-def test_a_stop_that_hangs_says_where(
+async def test_a_stop_that_hangs_says_where(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An operator whose broker does not stop kills it in the end, and then has only its log."""
     monkeypatch.setattr("klamm.broker.server.SLOW_STEP_SECONDS", 0.001)
     text = "broker_stop_waits step=replicas waited_s=0.001"
-    stopped(tmp_path, hangs_in="replica_manager.shutdown", until=text)
+    await stopped(tmp_path, hangs_in="replica_manager.shutdown", until=text)
     assert text in caplog.messages
 
 
 @pytest.mark.rules("19")
 @pytest.mark.parametrize("call", ["lifecycle.controlled_shutdown", "replica_manager.shutdown", "grpc.stop"])
-def test_a_broker_that_fails_while_it_stops_was_not_stopped_cleanly(tmp_path: Path, call: str) -> None:
-    server, calls = stopped(tmp_path, fails_in=call)
+async def test_a_broker_that_fails_while_it_stops_was_not_stopped_cleanly(tmp_path: Path, call: str) -> None:
+    server, calls = await stopped(tmp_path, fails_in=call)
     assert "log_dirs.shutdown broker_epoch=None clean=False" in calls
     assert isinstance(server.failure, KafkaStorageError)
 
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("port_in_use", [True, False])
-def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(tmp_path: Path, port_in_use: bool) -> None:
+async def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(
+    tmp_path: Path, port_in_use: bool
+) -> None:
     """If a port is taken, or no controller answers, the log stays as it was. After an unclean stop the next start would
     recover all of it, and the broker would no longer be an eligible leader."""
     path = tmp_path / "node.properties"
@@ -213,7 +212,12 @@ def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(tmp
     def opened() -> LogManager:
         return LogManager.open(config.log_dirs[0], node_id=config.node_id, clock=SystemClock())
 
-    async def start_and_stop() -> None:
+    with socket.socket() as taken:
+        taken.bind(("127.0.0.1", 0))
+        taken.listen()
+        if port_in_use:
+            path.write_text(path.read_text().replace("127.0.0.1:0", f"127.0.0.1:{taken.getsockname()[1]}"))
+            config = BrokerConfig.load(path)
         await opened().shutdown(clean=True, broker_epoch=BrokerEpoch(42))
         server = BrokerServer(config)
         if port_in_use:
@@ -228,18 +232,10 @@ def test_a_start_that_ends_before_the_registration_keeps_the_last_stop_clean(tmp
         assert manager.previous_broker_epoch == 42
         await manager.shutdown(clean=False)
 
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        taken.listen()
-        if port_in_use:
-            path.write_text(path.read_text().replace("127.0.0.1:0", f"127.0.0.1:{taken.getsockname()[1]}"))
-            config = BrokerConfig.load(path)
-        asyncio.run(start_and_stop())
-
 
 @pytest.mark.rules("19")
-def test_a_start_that_ends_after_the_registration_does_not(tmp_path: Path) -> None:
-    _, calls = stopped(tmp_path, serving=False)
+async def test_a_start_that_ends_after_the_registration_does_not(tmp_path: Path) -> None:
+    _, calls = await stopped(tmp_path, serving=False)
     assert "lifecycle.controlled_shutdown" not in calls
     assert "log_dirs.shutdown broker_epoch=None clean=False" in calls
 
@@ -251,14 +247,11 @@ def a_broker(folder: Path) -> BrokerServer:
     return BrokerServer(BrokerConfig.load(path))
 
 
-def test_a_broker_that_is_stopped_before_its_start_does_not_begin(tmp_path: Path) -> None:
-    async def main() -> None:
-        server = a_broker(tmp_path)
-        server.request_stop()
-        assert await server.start_or_stop() is None
-        await server.stop()
-
-    asyncio.run(main())
+async def test_a_broker_that_is_stopped_before_its_start_does_not_begin(tmp_path: Path) -> None:
+    server = a_broker(tmp_path)
+    server.request_stop()
+    assert await server.start_or_stop() is None
+    await server.stop()
     assert not (tmp_path / "data").exists()
 
 

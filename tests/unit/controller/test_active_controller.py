@@ -46,15 +46,14 @@ from klamm.proto.metadata_pb2 import CONFIG_RESOURCE_BROKER
 from klamm.proto.security_pb2 import ClientQuota, QuotaEntityPart
 
 
-def run(test: Callable[[OneController], Awaitable[None]], node: Callable[[], OneController] = OneController) -> None:
-    async def main() -> None:
-        controller = node()
-        try:
-            await test(controller)
-        finally:
-            await controller.stop()
-
-    asyncio.run(main())
+async def run(
+    test: Callable[[OneController], Awaitable[None]], node: Callable[[], OneController] = OneController
+) -> None:
+    controller = node()
+    try:
+        await test(controller)
+    finally:
+        await controller.stop()
 
 
 async def activate(node: OneController) -> None:
@@ -62,7 +61,7 @@ async def activate(node: OneController) -> None:
     await until(lambda: node.controller.is_active)
 
 
-def test_a_leader_is_active_once_its_epoch_is_committed() -> None:
+async def test_a_leader_is_active_once_its_epoch_is_committed() -> None:
     async def test(node: OneController) -> None:
         assert node.controller.active_id is None
         response = await node.submit(register_command())
@@ -74,10 +73,10 @@ def test_a_leader_is_active_once_its_epoch_is_committed() -> None:
         assert node.machine.image.controller_id == 0
         assert len(node.machine.image.cluster_id or "") == 22
 
-    run(test)
+    await run(test)
 
 
-def test_an_unknown_outcome_of_becoming_active_is_tried_again_under_one_request_id() -> None:
+async def test_an_unknown_outcome_of_becoming_active_is_tried_again_under_one_request_id() -> None:
     async def test(node: OneController) -> None:
         node.raft.fail_next = [OUTCOME_UNKNOWN, OUTCOME_UNKNOWN]
         node.raft.apply_before_failing = True
@@ -86,10 +85,10 @@ def test_an_unknown_outcome_of_becoming_active_is_tried_again_under_one_request_
         assert len(node.raft.proposed) == 3
         assert node.machine.log.end_offset == 2  # the cluster's id and the change of controller, once
 
-    run(test)
+    await run(test)
 
 
-def test_a_leadership_lost_while_becoming_active_leaves_it_inactive() -> None:
+async def test_a_leadership_lost_while_becoming_active_leaves_it_inactive() -> None:
     async def test(node: OneController) -> None:
         node.raft.stuck = asyncio.Event()
         node.raft.lead()
@@ -101,11 +100,11 @@ def test_a_leadership_lost_while_becoming_active_leaves_it_inactive() -> None:
         response = await node.submit(register_command())
         assert (response.error_code, response.active_controller_id) == (ErrorCode.NOT_CONTROLLER, 2)
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.rules("11")
-def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
+async def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         late = register_command()
@@ -116,7 +115,7 @@ def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
         assert b"is over" in response
         assert not node.machine.image.brokers
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize(
@@ -128,7 +127,7 @@ def test_a_command_of_an_epoch_that_is_over_is_refused() -> None:
         Command(),
     ],
 )
-def test_what_only_controllers_may_say_is_refused_from_outside(command: Command) -> None:
+async def test_what_only_controllers_may_say_is_refused_from_outside(command: Command) -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         command.request_id = b"r" * 16
@@ -136,10 +135,10 @@ def test_what_only_controllers_may_say_is_refused_from_outside(command: Command)
         assert (await node.submit(command)).error_code == ErrorCode.INVALID_REQUEST
         assert len(node.raft.proposed) == proposed
 
-    run(test)
+    await run(test)
 
 
-def test_malformed_and_oversized_commands_are_refused_before_the_log() -> None:
+async def test_malformed_and_oversized_commands_are_refused_before_the_log() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         proposed = len(node.raft.proposed)
@@ -149,10 +148,10 @@ def test_malformed_and_oversized_commands_are_refused_before_the_log() -> None:
             assert (await node.submit(large)).error_code == ErrorCode.INVALID_REQUEST
         assert len(node.raft.proposed) == proposed
 
-    run(test)
+    await run(test)
 
 
-def test_more_topics_than_a_command_may_name_are_refused_before_each_gets_its_stamps() -> None:
+async def test_more_topics_than_a_command_may_name_are_refused_before_each_gets_its_stamps() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         proposed = len(node.raft.proposed)
@@ -164,10 +163,10 @@ def test_more_topics_than_a_command_may_name_are_refused_before_each_gets_its_st
         assert len(node.raft.proposed) == proposed
         assert not any(topic.topic_id for topic in command.create_topics.topics)
 
-    run(test)
+    await run(test)
 
 
-def test_a_command_just_too_large_for_the_raft_log_is_an_answer_and_no_broken_call() -> None:
+async def test_a_command_just_too_large_for_the_raft_log_is_an_answer_and_no_broken_call() -> None:
     """A broker would take a broken call for a dead controller: it would drop its session, and retry for ever."""
 
     async def test(node: OneController) -> None:
@@ -180,10 +179,10 @@ def test_a_command_just_too_large_for_the_raft_log_is_an_answer_and_no_broken_ca
         assert (await node.submit(command)).error_code == ErrorCode.INVALID_REQUEST
         assert (await node.submit(create_command())).error_code == ErrorCode.NONE
 
-    run(test)
+    await run(test)
 
 
-def test_what_the_state_machine_may_not_choose_is_stamped() -> None:
+async def test_what_the_state_machine_may_not_choose_is_stamped() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         forged = register_command()
@@ -200,7 +199,7 @@ def test_what_the_state_machine_may_not_choose_is_stamped() -> None:
         assert len(node.raft.proposed[-1].create_topics.topics[0].topic_id) == 16
         assert node.raft.proposed[-1].seed != stamped.seed
 
-    run(test)
+    await run(test)
 
 
 def update_features(level: int, *, validate_only: bool = False, upgrade_type: int = 0) -> Command:
@@ -219,7 +218,7 @@ def next_release(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("next_release")
-def test_an_upgrade_alone_never_raises_the_version_of_the_metadata() -> None:
+async def test_an_upgrade_alone_never_raises_the_version_of_the_metadata() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         node.raft.decision_version_of_all = NEXT
@@ -233,7 +232,7 @@ def test_an_upgrade_alone_never_raises_the_version_of_the_metadata() -> None:
         assert (await node.submit(register_command())).error_code == ErrorCode.UNSUPPORTED_VERSION
         assert node.raft.proposed[-1].decision_version == NEXT
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.usefixtures("next_release")
@@ -249,7 +248,7 @@ def test_an_upgrade_alone_never_raises_the_version_of_the_metadata() -> None:
         *((24, upgrade_type, NEXT, "cannot be lowered") for upgrade_type in (1, 2, 3)),
     ],
 )
-def test_the_level_is_never_lowered_or_raised_beyond_what_all_nodes_support(
+async def test_the_level_is_never_lowered_or_raised_beyond_what_all_nodes_support(
     level: int, upgrade_type: int, version_of_all: int, why: str | None
 ) -> None:
     async def test(node: OneController) -> None:
@@ -261,7 +260,7 @@ def test_the_level_is_never_lowered_or_raised_beyond_what_all_nodes_support(
         assert (why or "") in response.error_message
         assert node.machine.state.decision_version == node.machine.image.metadata_version == METADATA_VERSION
 
-    run(test)
+    await run(test)
 
 
 def test_a_command_below_the_first_level_is_not_applied() -> None:
@@ -280,7 +279,7 @@ def test_a_snapshot_of_a_newer_version_is_not_taken() -> None:
         MetadataStateMachine(MetadataLog()).restore(newer.snapshot())
 
 
-def test_a_setting_without_effect_gives_one_line(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_setting_without_effect_gives_one_line(caplog: pytest.LogCaptureFixture) -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         alter = Command(request_id=b"c" * 16)
@@ -289,11 +288,11 @@ def test_a_setting_without_effect_gives_one_line(caplog: pytest.LogCaptureFixtur
             resource.configs.add(name=name, value="2")
         await node.submit(alter)
 
-    run(test)
+    await run(test)
     assert caplog.messages.count("settings_without_effect keys=compression.lz4.level,log.roll.jitter.ms") == 1
 
 
-def test_the_files_topic_defaults_yield_to_the_clusters() -> None:
+async def test_the_files_topic_defaults_yield_to_the_clusters() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         await node.submit(create_command("a", b"a" * 16))
@@ -306,11 +305,11 @@ def test_the_files_topic_defaults_yield_to_the_clusters() -> None:
         assert node.raft.proposed[-1].create_topics.topics[0].num_partitions == -1
         assert node.machine.image.cluster_defaults() == {"num.partitions": "2"}
 
-    run(test, lambda: OneController(file_settings={"num.partitions": "4"}))
+    await run(test, lambda: OneController(file_settings={"num.partitions": "4"}))
 
 
 @pytest.mark.rules("16")
-def test_an_unknown_outcome_is_a_time_out_and_the_retry_gets_the_remembered_answer() -> None:
+async def test_an_unknown_outcome_is_a_time_out_and_the_retry_gets_the_remembered_answer() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         node.raft.fail_next, node.raft.apply_before_failing = [OUTCOME_UNKNOWN], True
@@ -322,10 +321,10 @@ def test_an_unknown_outcome_is_a_time_out_and_the_retry_gets_the_remembered_answ
         assert second.register_broker.broker_epoch == end_offset - 1
         assert node.machine.log.end_offset == end_offset
 
-    run(test)
+    await run(test)
 
 
-def test_commands_under_way_are_bounded() -> None:
+async def test_commands_under_way_are_bounded() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         node.raft.stuck = asyncio.Event()
@@ -341,10 +340,10 @@ def test_commands_under_way_are_bounded() -> None:
         await asyncio.gather(*tasks)
         assert (await node.submit(command)).error_code == ErrorCode.BROKER_ID_NOT_REGISTERED
 
-    run(test)
+    await run(test)
 
 
-def test_a_live_holder_of_the_id_is_named_by_its_session() -> None:
+async def test_a_live_holder_of_the_id_is_named_by_its_session() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         epoch = (await node.submit(register_command())).register_broker.broker_epoch
@@ -355,7 +354,7 @@ def test_a_live_holder_of_the_id_is_named_by_its_session() -> None:
         assert (await node.submit(other)).error_code == ErrorCode.DUPLICATE_BROKER_REGISTRATION
         reading.cancel()
 
-    run(test)
+    await run(test)
 
 
 async def _one(epoch: int):  # type: ignore[no-untyped-def]
@@ -384,7 +383,7 @@ def retention(principal: str, hours: int) -> Command:
     )
 
 
-def test_a_client_needs_the_permission_at_the_controllers_too(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_client_needs_the_permission_at_the_controllers_too(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO")
 
     async def test(node: OneController) -> None:
@@ -398,10 +397,10 @@ def test_a_client_needs_the_permission_at_the_controllers_too(caplog: pytest.Log
         assert node.machine.image.cluster_config()["log.retention.ms"] == "2"
 
     authorization = Authorization(enabled=True, super_users=frozenset({"User:admin"}))
-    run(test, lambda: OneController(authorization=authorization))
+    await run(test, lambda: OneController(authorization=authorization))
 
 
-def test_replacing_all_settings_removes_none_that_the_check_of_permissions_has_not_seen() -> None:
+async def test_replacing_all_settings_removes_none_that_the_check_of_permissions_has_not_seen() -> None:
     """Removing a setting of TLS takes Alter, but the permissions are checked before earlier commands are committed."""
     client_auth = "listener.name.kafka.ssl.client.auth"
 
@@ -428,20 +427,20 @@ def test_replacing_all_settings_removes_none_that_the_check_of_permissions_has_n
             "max.connections": "99",
         }
 
-    run(test)
+    await run(test)
 
 
-def test_a_controller_that_is_not_active_refuses_nobody_by_rules_that_it_may_not_know() -> None:
+async def test_a_controller_that_is_not_active_refuses_nobody_by_rules_that_it_may_not_know() -> None:
     """Clients give up after such an error. NOT_CONTROLLER sends the broker to the active controller instead."""
 
     async def test(node: OneController) -> None:
         assert (await node.submit(retention("User:ann", 1))).error_code == ErrorCode.NOT_CONTROLLER
 
-    run(test, lambda: OneController(authorization=Authorization(enabled=True)))
+    await run(test, lambda: OneController(authorization=Authorization(enabled=True)))
 
 
 @pytest.mark.hole("10-repeated-request-id")
-def test_an_answer_belongs_to_the_client_and_the_command_that_got_it() -> None:
+async def test_an_answer_belongs_to_the_client_and_the_command_that_got_it() -> None:
     """Clients choose the ids of their requests, so another one may guess or repeat them."""
 
     async def test(node: OneController) -> None:
@@ -456,10 +455,10 @@ def test_an_answer_belongs_to_the_client_and_the_command_that_got_it() -> None:
         assert await kept("User:ann", 1) == "2", "the first one, sent again"
         assert await kept("User:eve", 1) == "1", "somebody else's"
 
-    run(test)
+    await run(test)
 
 
-def test_a_command_counts_once_towards_a_quota_however_often_it_is_sent() -> None:
+async def test_a_command_counts_once_towards_a_quota_however_often_it_is_sent() -> None:
     """Otherwise the retry of a command whose answer was lost would be refused, though it was carried out."""
 
     async def test(node: OneController) -> None:
@@ -477,10 +476,10 @@ def test_a_command_counts_once_towards_a_quota_however_often_it_is_sent() -> Non
         command.request_id = b"n" * 16
         assert (await node.submit(command)).error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED
 
-    run(test)
+    await run(test)
 
 
-def test_a_topic_that_is_refused_does_not_count_for_the_quota() -> None:
+async def test_a_topic_that_is_refused_does_not_count_for_the_quota() -> None:
     """One number that is too large would keep its user from changing topics for days."""
 
     async def test(node: OneController) -> None:
@@ -498,10 +497,10 @@ def test_a_topic_that_is_refused_does_not_count_for_the_quota() -> None:
         # No broker is registered, so each is refused for its own fault. None is refused for the quota.
         assert errors == [ErrorCode.INVALID_PARTITIONS, *[ErrorCode.INVALID_REPLICATION_FACTOR] * 3]
 
-    run(test)
+    await run(test)
 
 
-def test_the_quorum_is_changed_and_the_metadata_log_stays_the_same() -> None:
+async def test_the_quorum_is_changed_and_the_metadata_log_stays_the_same() -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         proposed = len(node.raft.proposed)
@@ -514,7 +513,7 @@ def test_the_quorum_is_changed_and_the_metadata_log_stays_the_same() -> None:
         assert (removal.voter.node_id, removal.removes, removal.any_directory) == (1, True, False)
         assert len(node.raft.proposed) == proposed
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize(
@@ -525,11 +524,11 @@ def test_the_quorum_is_changed_and_the_metadata_log_stays_the_same() -> None:
         (VoterChangeError(ErrorCode.DUPLICATE_VOTER, "it is there"), ErrorCode.DUPLICATE_VOTER),
     ],
 )
-def test_why_the_quorum_was_not_changed(failure: Exception, error: ErrorCode) -> None:
+async def test_why_the_quorum_was_not_changed(failure: Exception, error: ErrorCode) -> None:
     async def test(node: OneController) -> None:
         await activate(node)
         node.raft.fail_next.append(failure)
         command = Command(request_id=b"a" * 16, add_controller=AddControllerCommand(controller_id=4))
         assert (await node.submit(command)).error_code == error
 
-    run(test)
+    await run(test)

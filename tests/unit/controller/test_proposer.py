@@ -90,16 +90,13 @@ async def settle():
         await asyncio.sleep(0)
 
 
-def run(test, level=METADATA_VERSION):
-    async def main():
-        quorum = Quorum(level)
-        quorum.controller.role_changed(RaftRole.LEADER, quorum.term)
-        await quorum.commit()
-        quorum.journal_start = len(quorum.journal)
-        await test(quorum)
-        await quorum.controller.stop()
-
-    asyncio.run(main())
+async def run(test, level=METADATA_VERSION):
+    quorum = Quorum(level)
+    quorum.controller.role_changed(RaftRole.LEADER, quorum.term)
+    await quorum.commit()
+    quorum.journal_start = len(quorum.journal)
+    await test(quorum)
+    await quorum.controller.stop()
 
 
 def outcome(task):
@@ -107,7 +104,7 @@ def outcome(task):
     return response.error_code or response.create_topics.topics[0].error_code
 
 
-def test_a_command_is_decided_against_those_in_flight() -> None:
+async def test_a_command_is_decided_against_those_in_flight() -> None:
     async def test(quorum):
         tasks = [await quorum.create("a"), await quorum.create("a", "again"), await quorum.create("b")]
         assert len(quorum.waiting) == 3 and not quorum.active.image.topics
@@ -116,11 +113,11 @@ def test_a_command_is_decided_against_those_in_flight() -> None:
         assert list(map(outcome, tasks)) == [ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.NONE]
         assert len(quorum.journal) == quorum.journal_start + 3
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize("is_committed", [True, False])
-def test_a_proposal_that_times_out_spoils_no_other_decision(is_committed: bool) -> None:
+async def test_a_proposal_that_times_out_spoils_no_other_decision(is_committed: bool) -> None:
     async def test(quorum):
         first, behind = await quorum.create("a"), await quorum.create("a", "again")
         _, future = quorum.waiting[0] if is_committed else quorum.waiting.pop(0)
@@ -134,11 +131,11 @@ def test_a_proposal_that_times_out_spoils_no_other_decision(is_committed: bool) 
         assert list(map(outcome, later)) == [ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.NONE]
         assert sorted(quorum.standby.image.topics) == ["a", "b", "c"]
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize("hangs_up", [False, True])
-def test_commands_are_carried_out_although_their_callers_stop_waiting(hangs_up: bool) -> None:
+async def test_commands_are_carried_out_although_their_callers_stop_waiting(hangs_up: bool) -> None:
     async def test(quorum):
         for name in "abc":
             task = await quorum.create(name)
@@ -153,10 +150,10 @@ def test_commands_are_carried_out_although_their_callers_stop_waiting(hangs_up: 
         assert len(quorum.journal) == quorum.journal_start + 4  # nothing was decided twice
         assert not quorum.active.own_decisions
 
-    run(test)
+    await run(test)
 
 
-def test_a_lost_proposal_is_forgotten_although_nobody_waits_for_the_next_one() -> None:
+async def test_a_lost_proposal_is_forgotten_although_nobody_waits_for_the_next_one() -> None:
     async def test(quorum):
         await quorum.create("lost")
         quorum.waiting.pop()[1].set_exception(OUTCOME_UNKNOWN)
@@ -166,10 +163,10 @@ def test_a_lost_proposal_is_forgotten_although_nobody_waits_for_the_next_one() -
             await quorum.commit()
         assert "later" in quorum.standby.image.topics and "lost" not in quorum.standby.image.topics
 
-    run(test)
+    await run(test)
 
 
-def test_a_request_that_is_repeated_after_a_timeout_is_carried_out_once() -> None:
+async def test_a_request_that_is_repeated_after_a_timeout_is_carried_out_once() -> None:
     async def test(quorum):
         await quorum.create("a")
         quorum.waiting[0][1].set_exception(OUTCOME_UNKNOWN)
@@ -178,10 +175,10 @@ def test_a_request_that_is_repeated_after_a_timeout_is_carried_out_once() -> Non
         await quorum.commit()
         assert repeated.result().create_topics.topics[0].topic_id == quorum.standby.image.topics["a"].topic_id.bytes
 
-    run(test)
+    await run(test)
 
 
-def test_a_new_term_forgets_the_commands_that_were_in_flight() -> None:
+async def test_a_new_term_forgets_the_commands_that_were_in_flight() -> None:
     async def test(quorum):
         await quorum.create("a")
         _, lost = quorum.waiting.pop()
@@ -194,10 +191,10 @@ def test_a_new_term_forgets_the_commands_that_were_in_flight() -> None:
         assert len(quorum.journal) == quorum.journal_start + 2  # no entry was outdated
         lost.set_exception(OUTCOME_UNKNOWN)
 
-    run(test)
+    await run(test)
 
 
-def test_a_replay_runs_no_rule_and_names_the_author(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_replay_runs_no_rule_and_names_the_author(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(quorum):
         command = create_command("a")
         command.principal, command.client_host = "User:alice", "::1"
@@ -213,10 +210,10 @@ def test_a_replay_runs_no_rule_and_names_the_author(monkeypatch: pytest.MonkeyPa
         assert (last.principal, last.client_host, last.WhichOneof("command")) == ("User:alice", "::1", "create_topics")
         assert last.time_ms == command.time_ms
 
-    run(test)
+    await run(test)
 
 
-def test_the_journal_lacks_the_arguments_of_a_refused_command() -> None:
+async def test_the_journal_lacks_the_arguments_of_a_refused_command() -> None:
     async def test(quorum):
         configs = [{"name": "ssl.key.password", "value": "hunter2"}]
         resource = {"resource_type": CONFIG_RESOURCE_BROKER, "resource_name": "1", "configs": configs}
@@ -226,10 +223,10 @@ def test_the_journal_lacks_the_arguments_of_a_refused_command() -> None:
         decision = zlib.decompress(JournalEntry.FromString(quorum.journal[-1]).decision)
         assert b"ssl.key.password" in decision and b"hunter2" not in decision
 
-    run(test)
+    await run(test)
 
 
-def test_a_decision_that_is_too_large_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_decision_that_is_too_large_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(quorum):
         monkeypatch.setattr(proposer, "ENTRY_BYTES_MAX", 400)
         command = create_command("large")
@@ -239,14 +236,14 @@ def test_a_decision_that_is_too_large_changes_nothing(monkeypatch: pytest.Monkey
         assert list(map(outcome, tasks)) == [ErrorCode.POLICY_VIOLATION, ErrorCode.NONE]
         assert list(quorum.standby.image.topics) == ["a"]
 
-    run(test)
+    await run(test)
 
 
 def finalization():
     return Command(request_id=b"f" * 16, update_features={"metadata_version": RECORDED_DECISIONS_VERSION})
 
 
-def test_the_journal_holds_commands_until_the_upgrade_is_finalized() -> None:
+async def test_the_journal_holds_commands_until_the_upgrade_is_finalized() -> None:
     async def test(quorum):
         await quorum.create("before")
         await quorum.commit()
@@ -264,10 +261,10 @@ def test_the_journal_holds_commands_until_the_upgrade_is_finalized() -> None:
             assert decisions.ControllerState.restore(machine.snapshot()) == machine.state
             assert not machine.wants_snapshot()
 
-    run(test, OLD_LEVEL)
+    await run(test, OLD_LEVEL)
 
 
-def test_an_unknown_field_of_a_command_is_not_taken_for_a_decision() -> None:
+async def test_an_unknown_field_of_a_command_is_not_taken_for_a_decision() -> None:
     async def test(quorum):
         command = finalization()
         decision = JournalEntry.FromString(entry_of(quorum.active.state, create_command("a"))).decision
@@ -276,7 +273,7 @@ def test_an_unknown_field_of_a_command_is_not_taken_for_a_decision() -> None:
         await quorum.commit()
         assert quorum.standby.image.metadata_version == RECORDED_DECISIONS_VERSION
 
-    run(test, OLD_LEVEL)
+    await run(test, OLD_LEVEL)
 
 
 def test_every_release_can_read_the_level_of_an_entry() -> None:

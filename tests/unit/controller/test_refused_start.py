@@ -26,27 +26,23 @@ def foreign(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return folder
 
 
-def start(folder: Path, *, port: int = 0, new_quorum: bool = True) -> None:
+async def start(folder: Path, *, port: int = 0, new_quorum: bool = True) -> None:
     """Starts and stops the only controller of a quorum."""
-
-    async def main() -> None:
-        text = f"node.id=1\ncontroller.quorum.voters=1@127.0.0.1:{port}\nmetadata.log.dir={folder}\n"
-        server = ControllerServer(ControllerConfig.parse(text), SystemClock(), lambda _: None, new_quorum=new_quorum)
-        try:
-            await server.start()
-        finally:
-            await server.stop()
-
-    asyncio.run(main())
+    text = f"node.id=1\ncontroller.quorum.voters=1@127.0.0.1:{port}\nmetadata.log.dir={folder}\n"
+    server = ControllerServer(ControllerConfig.parse(text), SystemClock(), lambda _: None, new_quorum=new_quorum)
+    try:
+        await server.start()
+    finally:
+        await server.stop()
 
 
 @pytest.mark.parametrize("new_quorum", [True, False])
-def test_a_start_in_the_folder_of_another_program(foreign: Path, new_quorum: bool) -> None:
+async def test_a_start_in_the_folder_of_another_program(foreign: Path, new_quorum: bool) -> None:
     before = folder_state(foreign)
     with pytest.raises(
         DataFolderError, match=r"Klamm has changed nothing there; set metadata\.log\.dir to a new directory"
     ):
-        start(foreign, new_quorum=new_quorum)
+        await start(foreign, new_quorum=new_quorum)
     assert folder_state(foreign) == before
 
 
@@ -61,16 +57,16 @@ def test_formatting_the_folder_of_another_program(
 
 
 @pytest.mark.job("slow")
-def test_a_port_in_use(tmp_path: Path) -> None:
-    start(tmp_path / "used")
+async def test_a_port_in_use(tmp_path: Path) -> None:
+    await start(tmp_path / "used")
     with socket.create_server(("127.0.0.1", 0)) as taken:
         for folder in (tmp_path / "used", tmp_path / "new"):
             before = folder_state(tmp_path)
             with pytest.raises(PortError, match="the port is in use"):
-                start(folder, port=taken.getsockname()[1])
+                await start(folder, port=taken.getsockname()[1])
             assert folder_state(tmp_path) == before
 
 
-def test_a_folder_that_is_not_formatted(tmp_path: Path) -> None:
-    start(tmp_path / "missing", new_quorum=False)
-    assert list(tmp_path.iterdir()) == []
+async def test_a_folder_that_is_not_formatted(tmp_path: Path) -> None:
+    await start(tmp_path / "missing", new_quorum=False)
+    assert await asyncio.to_thread(lambda: list(tmp_path.iterdir())) == []

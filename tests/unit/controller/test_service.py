@@ -31,15 +31,12 @@ async def serving(node: OneController) -> AsyncIterator[ControllerStub]:
     await server.stop(0.5)
 
 
-def run(test: Callable[[OneController, ControllerStub], Awaitable[None]], log: MetadataLog | None = None) -> None:
-    async def main() -> None:
-        node = OneController(log=log)
-        async with serving(node) as stub:
-            node.raft.lead()
-            await until(lambda: node.controller.is_active)
-            await test(node, stub)
-
-    asyncio.run(main())
+async def run(test: Callable[[OneController, ControllerStub], Awaitable[None]], log: MetadataLog | None = None) -> None:
+    node = OneController(log=log)
+    async with serving(node) as stub:
+        node.raft.lead()
+        await until(lambda: node.controller.is_active)
+        await test(node, stub)
 
 
 def replay(image: MetadataImage, batch: MetadataBatch) -> MetadataImage:
@@ -48,7 +45,7 @@ def replay(image: MetadataImage, batch: MetadataBatch) -> MetadataImage:
     return image.replay(batch.records, batch.end_offset)
 
 
-def test_committed_records_come_at_once_and_from_the_offset_asked_for() -> None:
+async def test_committed_records_come_at_once_and_from_the_offset_asked_for() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         call = stub.FollowMetadata(FollowMetadataRequest(broker_id=1))
         batch = await call.read()
@@ -68,10 +65,10 @@ def test_committed_records_come_at_once_and_from_the_offset_asked_for() -> None:
             each.cancel()
         reading.cancel()
 
-    run(test)
+    await run(test)
 
 
-def test_the_controller_stops_waiting_for_a_command_before_its_caller_does() -> None:
+async def test_the_controller_stops_waiting_for_a_command_before_its_caller_does() -> None:
     """grpcio 1.86.1 sends the first timeout again in place of the second, which is less than 3 % shorter."""
 
     async def test(node: OneController, stub: ControllerStub) -> None:
@@ -79,10 +76,10 @@ def test_the_controller_stops_waiting_for_a_command_before_its_caller_does() -> 
             await stub.Submit(create_command(request=timeout_ms.to_bytes(16)), timeout=timeout_ms / 1000)
             assert 0 < node.raft.last_timeout_ms < timeout_ms
 
-    run(test)
+    await run(test)
 
 
-def test_another_cluster_is_refused() -> None:
+async def test_another_cluster_is_refused() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         call = stub.FollowMetadata(FollowMetadataRequest(broker_id=1, cluster_id="x" * 22))
         with pytest.raises(grpc.aio.AioRpcError) as refused:
@@ -93,10 +90,10 @@ def test_another_cluster_is_refused() -> None:
         with pytest.raises(grpc.aio.AioRpcError):
             await stub.FollowMetadata(FollowMetadataRequest(next_offset=-1)).read()
 
-    run(test)
+    await run(test)
 
 
-def test_who_is_behind_the_tail_gets_a_snapshot_and_then_the_rest() -> None:
+async def test_who_is_behind_the_tail_gets_a_snapshot_and_then_the_rest() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         for number in range(50):
             alter = create_command(request=number.to_bytes(16))
@@ -115,11 +112,11 @@ def test_who_is_behind_the_tail_gets_a_snapshot_and_then_the_rest() -> None:
         assert image == node.machine.image
         call.cancel()
 
-    run(test, MetadataLog(records_max=10))
+    await run(test, MetadataLog(records_max=10))
 
 
 @pytest.mark.job("slow")
-def test_a_reader_that_stops_reading_costs_no_memory_and_catches_up() -> None:
+async def test_a_reader_that_stops_reading_costs_no_memory_and_catches_up() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         call = stub.FollowMetadata(FollowMetadataRequest(broker_id=1))
         image = replay(MetadataImage.empty(), await call.read())
@@ -142,7 +139,7 @@ def test_a_reader_that_stops_reading_costs_no_memory_and_catches_up() -> None:
         assert image == node.machine.image
         call.cancel()
 
-    run(test, MetadataLog(records_max=500))
+    await run(test, MetadataLog(records_max=500))
 
 
 def _with(node: OneController, records, end_offset):  # type: ignore[no-untyped-def]
@@ -151,7 +148,7 @@ def _with(node: OneController, records, end_offset):  # type: ignore[no-untyped-
     return replace(node.machine.state, image=node.machine.image.replay(records, end_offset))
 
 
-def test_the_quorum_is_described() -> None:
+async def test_the_quorum_is_described() -> None:
     async def test(node: OneController, stub: ControllerStub) -> None:
         response = await stub.DescribeQuorum(DescribeQuorumRequest())
         assert (response.controller_id, response.active_controller_id, response.controller_epoch) == (0, 0, 1)
@@ -172,4 +169,4 @@ def test_the_quorum_is_described() -> None:
         assert [n.lag for n in response.nodes] == [-1, -1]
         assert [each.last_caught_up_ms for each in quorum_info(response).nodes] == [None, None]
 
-    run(test)
+    await run(test)

@@ -1,9 +1,8 @@
 """Lists and reads of a long history: few requests, bounded memory, and never a gap."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
-from functools import partial, wraps
-from typing import Any
+from collections.abc import Callable
+from functools import partial
 
 import pytest
 from harness.fake_clock import FakeClock
@@ -51,10 +50,6 @@ class Stored:
         return [header.base_offset for _, header in batches(data)]
 
 
-def in_event_loop(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    return wraps(test)(lambda **fixtures: asyncio.run(test(**fixtures)))
-
-
 async def patiently[T](call: Callable[[], T]) -> T:
     while True:
         try:
@@ -63,7 +58,6 @@ async def patiently[T](call: Callable[[], T]) -> T:
             await downloading.task
 
 
-@in_event_loop
 async def test_a_list_needs_one_footer_for_many_objects_and_outlasts_a_damaged_one(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -88,7 +82,6 @@ def test_a_smaller_object_names_fewer_earlier_ones(size_bytes: int, earlier_coun
     assert list(objects.decode_footer("at-300", writer.data).earlier) == earlier[-earlier_count:]
 
 
-@in_event_loop
 async def test_every_flipped_bit_of_a_block_is_noticed() -> None:
     stored = Stored(1)
     [block], data = objects.blocks_of(stored.entries[0]), stored.store.objects["at-0"]
@@ -99,7 +92,6 @@ async def test_every_flipped_bit_of_a_block_is_noticed() -> None:
             block.check(flipped)
 
 
-@in_event_loop
 async def test_only_a_reader_that_goes_on_gets_blocks_ahead() -> None:
     stored = Stored(30)
     await patiently(stored.history.object_list)
@@ -110,7 +102,6 @@ async def test_only_a_reader_that_goes_on_gets_blocks_ahead() -> None:
     await stored.downloads.close()
 
 
-@in_event_loop
 async def test_one_reader_leaves_half_of_the_memory_free(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(downloads, "BYTES_MAX", 40 * (256 << 10))
     stored = Stored(40)
@@ -119,7 +110,6 @@ async def test_one_reader_leaves_half_of_the_memory_free(monkeypatch: pytest.Mon
     assert stored.downloads.memory.total <= downloads.BYTES_MAX // 2
 
 
-@in_event_loop
 async def test_readers_take_turns_when_their_blocks_do_not_fit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(downloads, "BYTES_MAX", 256 << 10)
     stored = Stored(2)
@@ -135,7 +125,6 @@ async def test_readers_take_turns_when_their_blocks_do_not_fit(monkeypatch: pyte
     assert stored.downloads.memory.total == 0
 
 
-@in_event_loop
 async def test_the_newest_record_is_found_in_an_object_that_begins_within_a_batch() -> None:
     stored, writer, builder = Stored(0), ObjectWriter(1, 0), new_builder(1000)
     for offset, timestamp in enumerate((900, 200)):
@@ -148,7 +137,6 @@ async def test_the_newest_record_is_found_in_an_object_that_begins_within_a_batc
     assert await patiently(lambda: stored.history.max_timestamp(2, first_record_at)) == (200, 1)
 
 
-@in_event_loop
 async def test_look_ups_ignore_what_is_below_the_start() -> None:
     stored = Stored(6, start_offset=3)
     history = stored.history
@@ -161,7 +149,6 @@ async def test_look_ups_ignore_what_is_below_the_start() -> None:
 
 @pytest.mark.work_for_users("Downloading from the bucket")
 @pytest.mark.buffers("downloads")
-@in_event_loop
 async def test_a_user_does_not_wait_behind_the_downloads_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(downloads, "BYTES_MAX", 8 * (256 << 10))
     stored = Stored(20)

@@ -32,48 +32,43 @@ async def opened(broker: OneBroker, clock: Clock, **configs: str) -> ReplicaStat
 
 
 @pytest.mark.parametrize(("compression_type", "stored_as"), [("producer", "none"), ("gzip", "gzip")])
-def test_own_batches_get_the_compression_of_their_topic(tmp_path: Path, compression_type: str, stored_as: str) -> None:
+async def test_own_batches_get_the_compression_of_their_topic(
+    tmp_path: Path, compression_type: str, stored_as: str
+) -> None:
     """They skip the check of their records, but not the rest of the preparation."""
-
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        log = await opened(broker, SystemClock(), **{"cleanup.policy": "compact", "compression.type": compression_type})
-        log.append([StateRecord(b"key", bytes(1_000))], 1_000)
-        assert [record.value async for some in log.read(10_000) for record in some] == [bytes(1_000)]
-        await broker.stop()
-
-    asyncio.run(main())
-    (segment,) = tmp_path.rglob(f"{OFFSETS_TOPIC}-0/*.log")
+    broker = OneBroker(tmp_path)
+    log = await opened(broker, SystemClock(), **{"cleanup.policy": "compact", "compression.type": compression_type})
+    log.append([StateRecord(b"key", bytes(1_000))], 1_000)
+    assert [record.value async for some in log.read(10_000) for record in some] == [bytes(1_000)]
+    await broker.stop()
+    (segment,) = await asyncio.to_thread(lambda: list(tmp_path.rglob(f"{OFFSETS_TOPIC}-0/*.log")))
     assert COMPRESSION_NAMES[check_batch(segment.read_bytes()).compression] == stored_as
 
 
 @pytest.mark.job("slow")
-def test_others_have_their_turn_while_many_small_batches_are_read(
+async def test_others_have_their_turn_while_many_small_batches_are_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
 
-    async def main() -> None:
-        broker = OneBroker(tmp_path)
-        log = await opened(broker, SystemClock())
-        for number in range(1_000):
-            log.append([StateRecord(b"\x00\x63k", b"%d" % number)], 1_000)
-        turns = 0
+    broker = OneBroker(tmp_path)
+    log = await opened(broker, SystemClock())
+    for number in range(1_000):
+        log.append([StateRecord(b"\x00\x63k", b"%d" % number)], 1_000)
+    turns = 0
 
-        async def count_turns() -> None:
-            nonlocal turns
-            while True:
-                turns += 1
-                await asyncio.sleep(0)
+    async def count_turns() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
 
-        counting = asyncio.create_task(count_turns())
-        records = [record async for some in log.read(5_000_000) for record in some]
-        counting.cancel()
-        assert [record.value for record in records] == [b"%d" % number for number in range(1_000)]
-        assert turns > 100
-        await broker.stop()
-
-    asyncio.run(main())
+    counting = asyncio.create_task(count_turns())
+    records = [record async for some in log.read(5_000_000) for record in some]
+    counting.cancel()
+    assert [record.value for record in records] == [b"%d" % number for number in range(1_000)]
+    assert turns > 100
+    await broker.stop()
 
 
 @pytest.mark.rules("27")

@@ -11,7 +11,7 @@ from klamm.broker.detection.stall_watch import StallWatch
 from klamm.proto.identifiers import BrokerId
 
 
-def test_the_watch_is_reported_and_begins_again_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_watch_is_reported_and_begins_again_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stall_watch, "_FIRST_LOOK_S", 0.001)
     monkeypatch.setattr(stall_watch, "_RESTART_PAUSE_S", 0.001)
     monkeypatch.setattr(stall_watch, "blocking_controller_channel", Mock(side_effect=[KeyError(), Mock()]))
@@ -19,13 +19,10 @@ def test_the_watch_is_reported_and_begins_again_after_an_error(monkeypatch: pyte
     watch = StallWatch(BrokerId(1), last_heartbeat, lambda: ["controller"], Mock(), Mock(), grace_ms=1)
     reported: list[str] = []
 
-    async def main() -> None:
-        with watch_failures(asyncio.get_running_loop(), lambda name, _: reported.append(name)):
-            watch.start()
-            try:
-                await soon(lambda: last_heartbeat.called and bool(reported))
-            finally:
-                watch.stop()
-
-    asyncio.run(main())
+    with watch_failures(asyncio.get_running_loop(), lambda name, _: reported.append(name)):
+        watch.start()
+        try:
+            await soon(lambda: last_heartbeat.called and bool(reported))
+        finally:
+            watch.stop()
     assert reported == ["stall-watch"]

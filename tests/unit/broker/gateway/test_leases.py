@@ -53,49 +53,46 @@ class FakeMember:
         self.applied += [each[:3] for each in asked[PARTITION]]
         return {PARTITION: ErrorCode.NONE}
 
-    def serve(self, content: str, **fields: Any) -> ForwardedResponse:
-        async def respond() -> ForwardedResponse:
-            async with asyncio.TaskGroup() as tasks:
-                forwarder: Any = SimpleNamespace(batches=BatchCache(), links=SimpleNamespace(spawn=tasks.create_task))
-                share_manager: Any = SimpleNamespace(open=lambda *_: self, member=lambda *_: None)
-                leases, held = Leases(share_manager, forwarder), {}
-                partitions = [{"topic": "jobs", "topic_id": PARTITION.topic_id.bytes}]
-                await leases.open_session(ForwardedRequest(open_session={"partitions": partitions}), held)
-                return await getattr(leases, content)(ForwardedRequest(**{content: fields}), held)
-
-        return asyncio.run(respond())
+    async def serve(self, content: str, **fields: Any) -> ForwardedResponse:
+        async with asyncio.TaskGroup() as tasks:
+            forwarder: Any = SimpleNamespace(batches=BatchCache(), links=SimpleNamespace(spawn=tasks.create_task))
+            share_manager: Any = SimpleNamespace(open=lambda *_: self, member=lambda *_: None)
+            leases, held = Leases(share_manager, forwarder), {}
+            partitions = [{"topic": "jobs", "topic_id": PARTITION.topic_id.bytes}]
+            await leases.open_session(ForwardedRequest(open_session={"partitions": partitions}), held)
+            return await getattr(leases, content)(ForwardedRequest(**{content: fields}), held)
 
 
-def test_offsets_without_a_record_are_gaps() -> None:
+async def test_offsets_without_a_record_are_gaps() -> None:
     member = FakeMember(batch(record(1) + record(4), 2, last_offset_delta=5))
-    assert [job.record.offset for job in member.serve("take", max_bytes=1_000).jobs] == [1, 4]
+    assert [job.record.offset for job in (await member.serve("take", max_bytes=1_000)).jobs] == [1, 4]
     assert member.applied == [(0, 0, AcknowledgeType.GAP), (2, 3, AcknowledgeType.GAP), (5, 5, AcknowledgeType.GAP)]
 
 
-def test_records_beyond_the_size_of_a_response_are_returned() -> None:
+async def test_records_beyond_the_size_of_a_response_are_returned() -> None:
     member = FakeMember(batch(b"".join(record(number, value=bytes(600)) for number in range(6)), 6))
-    assert [job.record.offset for job in member.serve("take", max_bytes=1_000).jobs] == [0, 1]
+    assert [job.record.offset for job in (await member.serve("take", max_bytes=1_000)).jobs] == [0, 1]
     assert member.applied == [(2, 5, AcknowledgeType.RETURN)]
 
 
-def test_a_batch_that_cannot_be_decoded_is_a_failed_attempt() -> None:
+async def test_a_batch_that_cannot_be_decoded_is_a_failed_attempt() -> None:
     member = FakeMember(batch(b"no gzip", 6, attributes=1))
-    response = member.serve("take", max_bytes=1_000)
+    response = await member.serve("take", max_bytes=1_000)
     assert not response.jobs
     assert "offsets 0 to 5 of jobs-0 cannot be decoded" in response.warnings[0]
     assert member.applied == [(0, 5, AcknowledgeType.RELEASE)]
 
 
-def test_an_expired_lock_does_not_fail_the_other_acknowledgements() -> None:
+async def test_an_expired_lock_does_not_fail_the_other_acknowledgements() -> None:
     member = FakeMember()
     asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (8, EXPIRED, 6, FINISHED)]
-    errors = member.serve("acknowledge", acknowledgements=asked).error_codes
+    errors = (await member.serve("acknowledge", acknowledgements=asked)).error_codes
     assert errors == [ErrorCode.NONE, ErrorCode.INVALID_RECORD_STATE] * 2
     assert member.applied == [(6, 6, AcknowledgeType.ACCEPT), (8, 8, AcknowledgeType.ACCEPT)]
 
 
-def test_neighboring_accepts_are_applied_as_one_range() -> None:
+async def test_neighboring_accepts_are_applied_as_one_range() -> None:
     member = FakeMember()
     asked = [{"topic": "jobs", "offset": offset, "outcome": records_pb2.ACCEPT} for offset in (11, 10, 14, 12)]
-    assert member.serve("acknowledge", acknowledgements=asked).error_codes == [ErrorCode.NONE] * 4
+    assert (await member.serve("acknowledge", acknowledgements=asked)).error_codes == [ErrorCode.NONE] * 4
     assert member.applied == [(10, 12, AcknowledgeType.ACCEPT), (14, 14, AcknowledgeType.ACCEPT)]

@@ -541,7 +541,7 @@ def test_groups_are_found_once_their_topic_is_there() -> None:
 
 
 @pytest.mark.parametrize(("brokers", "factor"), [(2, 2), (3, 3), (5, 3)])
-def test_their_topic_has_three_replicas_whatever_others_get_by_default(brokers: int, factor: int) -> None:
+async def test_their_topic_has_three_replicas_whatever_others_get_by_default(brokers: int, factor: int) -> None:
     commands: list[Command] = []
 
     async def submit(command: Command, _: int) -> CommandResponse:
@@ -549,7 +549,7 @@ def test_their_topic_has_three_replicas_whatever_others_get_by_default(brokers: 
         return CommandResponse(error_code=ErrorCode.NOT_CONTROLLER)
 
     image = cluster_of(*range(1, brokers + 1)).image
-    asyncio.run(StateTopic(offsets_topic_config(GroupConfig()), lambda: image, submit, FakeClock()).ensure())
+    await StateTopic(offsets_topic_config(GroupConfig()), lambda: image, submit, FakeClock()).ensure()
     assert [topic.replication_factor for command in commands for topic in command.create_topics.topics] == [factor]
 
 

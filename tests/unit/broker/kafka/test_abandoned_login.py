@@ -7,15 +7,12 @@ from types import SimpleNamespace
 from klamm.broker.kafka.sasl_login import SaslLogin
 
 
-def test_the_check_of_a_token_is_closed_if_it_is_cancelled_before_it_begins() -> None:
+async def test_the_check_of_a_token_is_closed_if_it_is_cancelled_before_it_begins() -> None:
     check = asyncio.sleep(0)
     login = SaslLogin.__new__(SaslLogin)
     login._exchange = SimpleNamespace(take=lambda _: check)
 
-    async def main() -> None:
-        waiting = asyncio.ensure_future(login._take_token(b"token", 1))
-        waiting.cancel()
-        await asyncio.wait([waiting])
-
-    asyncio.run(main())
+    waiting = asyncio.ensure_future(login._take_token(b"token", 1))
+    waiting.cancel()
+    await asyncio.wait([waiting])
     assert inspect.getcoroutinestate(check) == inspect.CORO_CLOSED

@@ -274,7 +274,9 @@ def test_a_compacted_log_starts_over_on_a_full_disk() -> None:
     assert (log.failure, log.log_end_offset) == (None, 1)
 
 
-def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The system needs seconds to free 100 GB, and the newly copied records may need the space."""
     monkeypatch.setattr(segment_module, "_LARGE_BYTES", 1)
     cleaned = CleanedDisk()
@@ -290,14 +292,11 @@ def test_what_a_log_had_before_it_started_over_is_removed_soon_in_a_thread(monke
 
     disk.remove = note  # type: ignore[method-assign]
 
-    async def main() -> None:
-        log.truncate_to(Offset(2))
-        log.truncate_fully_and_start_at(Offset(0))
-        append_keyed(log, (b"key", b"new"))
-        assert not [path for path, _ in removed if ".log" in path]
-        await cleaned.manager._housekeeping.remove_due()
-
-    asyncio.run(main())
+    log.truncate_to(Offset(2))
+    log.truncate_fully_and_start_at(Offset(0))
+    append_keyed(log, (b"key", b"new"))
+    assert not [path for path, _ in removed if ".log" in path]
+    await cleaned.manager._housekeeping.remove_due()
     assert {path for path, in_line in removed if not in_line} == names
     assert not [path for path in disk.files if path.endswith(".deleted")]
     assert not log.inactive_segments.take_deleted_files()

@@ -1,6 +1,5 @@
 """Messages share frames, and large ones are sent in pieces."""
 
-import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -9,7 +8,7 @@ from klamm.broker.peers.frames import FRAME_BYTES, frames_of, read_messages
 pytestmark = pytest.mark.job("slow")
 
 
-def test_messages_of_every_size_arrive_intact_and_in_order() -> None:
+async def test_messages_of_every_size_arrive_intact_and_in_order() -> None:
     sizes = (1, 0, FRAME_BYTES, 5, 2 * FRAME_BYTES, 3 * FRAME_BYTES + 1, 7)
     messages = [bytes([number]) * size for number, size in enumerate(sizes)]
     frames = list(frames_of(messages))
@@ -18,10 +17,8 @@ def test_messages_of_every_size_arrive_intact_and_in_order() -> None:
     async def read() -> object:
         return frames.pop(0) if frames else None
 
-    async def receive() -> list[bytes]:
-        return [message async for message in read_messages(SimpleNamespace(read=read))]
-
-    assert asyncio.run(receive()) == messages
+    received = [message async for message in read_messages(SimpleNamespace(read=read))]
+    assert received == messages
 
 
 def test_small_messages_share_a_frame() -> None:

@@ -57,7 +57,7 @@ class Served:
         await self.watch.look(await local_addresses("127.0.0.1", self.port), 0.0, resident_bytes)
 
 
-def run(test: Callable[[Served], Awaitable[None]]) -> None:
+async def run(test: Callable[[Served], Awaitable[None]]) -> None:
     async def echo(request: bytes, _: Any) -> bytes:
         return request
 
@@ -72,30 +72,25 @@ def run(test: Callable[[Served], Awaitable[None]]) -> None:
             del request
             yield b""
 
-    async def main() -> None:
-        served = Served()
-        server = broker_server(MemoryGuard(served.memory))
-        methods: Any = {
-            each.__name__.title(): grpc.unary_unary_rpc_method_handler(each) for each in (echo, wait, large)
-        }
-        methods["ProduceStream"] = grpc.stream_stream_rpc_method_handler(stream, Request)
-        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("klamm.v1.Broker", methods)])
-        served.port = open_port(server, "127.0.0.1:0")
-        await server.start()
-        try:
-            async with served.exits, asyncio.timeout(60):
-                await test(served)
-            await soon(lambda: not served.memory.calls.total)
-            assert not served.memory.requests.total and not served.memory.responses.total
-        finally:
-            await server.stop(0)
-
-    asyncio.run(main())
+    served = Served()
+    server = broker_server(MemoryGuard(served.memory))
+    methods: Any = {each.__name__.title(): grpc.unary_unary_rpc_method_handler(each) for each in (echo, wait, large)}
+    methods["ProduceStream"] = grpc.stream_stream_rpc_method_handler(stream, Request)
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("klamm.v1.Broker", methods)])
+    served.port = open_port(server, "127.0.0.1:0")
+    await server.start()
+    try:
+        async with served.exits, asyncio.timeout(60):
+            await test(served)
+        await soon(lambda: not served.memory.calls.total)
+        assert not served.memory.requests.total and not served.memory.responses.total
+    finally:
+        await server.stop(0)
 
 
 @pytest.mark.buffers("grpc_arriving")
 @pytest.mark.parametrize("path", [ECHO, STREAM])
-def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -> None:
+async def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -> None:
     async def test(served: Served) -> None:
         served.watch.arriving.limit = 100_000
         echo = (await served.channel()).unary_unary(ECHO)
@@ -111,12 +106,12 @@ def test_the_connection_with_the_most_unfinished_requests_is_closed(path: str) -
         await served.look()
         assert len(served.memory.connections) == 2
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.job("slow")
 @pytest.mark.parametrize("has_counters", [True, False])
-def test_bytes_that_the_estimate_misses_count_once_the_process_has_grown(
+async def test_bytes_that_the_estimate_misses_count_once_the_process_has_grown(
     has_counters: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not has_counters:
@@ -138,10 +133,10 @@ def test_bytes_that_the_estimate_misses_count_once_the_process_has_grown(
         await idle.write(b"")
         assert await idle.read() == b""
 
-    run(test)
+    await run(test)
 
 
-def test_the_broker_s_own_growth_does_not_withdraw_the_allowance_for_good() -> None:
+async def test_the_broker_s_own_growth_does_not_withdraw_the_allowance_for_good() -> None:
     async def test(served: Served) -> None:
         served.watch.arriving.limit = 60_000
         await served.look()
@@ -153,11 +148,11 @@ def test_the_broker_s_own_growth_does_not_withdraw_the_allowance_for_good() -> N
         await served.look(2 * UNEXPLAINED_BYTES_MAX)
         assert not served.watch.arriving.actions
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize("is_alone", [False, True])
-def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
+async def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
     is_alone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test(served: Served) -> None:
@@ -171,10 +166,10 @@ def test_after_a_long_request_the_next_of_its_user_waits_if_others_are_there(
         await echo(b"")
         assert bool(until) != is_alone and asyncio.get_running_loop().time() >= until - 0.001
 
-    run(test)
+    await run(test)
 
 
-def test_records_overtake_a_call_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_records_overtake_a_call_that_waits_for_its_turn(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test(served: Served) -> None:
         requests = running_scheduler().requests
         turn = asyncio.get_running_loop().create_future()
@@ -191,11 +186,11 @@ def test_records_overtake_a_call_that_waits_for_its_turn(monkeypatch: pytest.Mon
         turn.set_result(None)
         assert await echo == b"a"
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.job("slow")
-def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
+async def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
     async def test(served: Served) -> None:
         channel = await served.channel()
         stream = channel.stream_stream(STREAM)()
@@ -206,11 +201,11 @@ def test_requests_that_have_arrived_do_not_count_as_arriving() -> None:
         await served.look()
         assert served.watch.places.total == 1 and not served.watch.arriving.total
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.buffers("grpc_requests")
-def test_a_user_whose_waiting_requests_use_up_its_share_is_refused_further_large_ones() -> None:
+async def test_a_user_whose_waiting_requests_use_up_its_share_is_refused_further_large_ones() -> None:
     async def test(served: Served) -> None:
         served.memory.requests.limit = 50_000
         channel = await served.channel()
@@ -225,21 +220,21 @@ def test_a_user_whose_waiting_requests_use_up_its_share_is_refused_further_large
         waiting[0].cancel()
         await soon(lambda: served.memory.requests.held_by("127.0.0.1") == 12_000)
 
-    run(test)
+    await run(test)
 
 
-def test_an_idle_produce_stream_keeps_no_request() -> None:
+async def test_an_idle_produce_stream_keeps_no_request() -> None:
     async def test(served: Served) -> None:
         stream = (await served.channel()).stream_stream(STREAM)()
         await stream.write(bytes(100_000))
         await stream.read()
         await soon(lambda: not served.memory.requests.total and not served.requests)
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.buffers("responses")
-def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -> None:
+async def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -> None:
     async def test(served: Served) -> None:
         served.memory.responses.limit = 1_000_000
         for _ in range(5):
@@ -249,7 +244,7 @@ def test_unread_responses_of_any_method_count_over_all_connections_of_a_user() -
         await soon(lambda: served.memory.calls.total == 3)
         assert len(await (await served.channel()).unary_unary(LARGE)(b"")) == 100_000
 
-    run(test)
+    await run(test)
 
 
 async def test_the_responses_that_wait_in_a_produce_stream_count() -> None:
@@ -358,7 +353,7 @@ def test_calls_that_wait_for_their_turn_cause_no_work_until_it_comes() -> None:
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
-def test_a_compressed_request_is_served_and_counts_with_its_full_size(compression: grpc.Compression) -> None:
+async def test_a_compressed_request_is_served_and_counts_with_its_full_size(compression: grpc.Compression) -> None:
     async def test(served: Served) -> None:
         channel, text = await served.exits.enter_async_context(plain_channel(served, compression)), b"a" * 2_000_000
         assert await channel.unary_unary(ECHO)(text) == text
@@ -373,7 +368,7 @@ def test_a_compressed_request_is_served_and_counts_with_its_full_size(compressio
             await channel.unary_unary(ECHO)(text)
         waiting.cancel()
 
-    run(test)
+    await run(test)
 
 
 def plain_channel(served: Served, compression: grpc.Compression | None = None) -> Any:
@@ -389,7 +384,7 @@ def plain_channel(served: Served, compression: grpc.Compression | None = None) -
     ],
     ids=["too large", "incomplete", "damaged"],
 )
-def test_what_cannot_be_decompressed_is_refused(
+async def test_what_cannot_be_decompressed_is_refused(
     message: bytes, code: grpc.StatusCode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(memory_guard, "GRPC_MESSAGE_BYTES_MAX", 10_000)
@@ -399,7 +394,7 @@ def test_what_cannot_be_decompressed_is_refused(
         assert await channel.unary_unary(ECHO)(message).code() is code
         assert await channel.stream_stream(STREAM)(iter([message])).code() is code
 
-    run(test)
+    await run(test)
 
 
 def test_no_request_begins_like_a_compressed_one() -> None:
@@ -413,7 +408,7 @@ def test_no_request_begins_like_a_compressed_one() -> None:
             assert field is None or field.type in (field.TYPE_STRING, field.TYPE_BYTES, field.TYPE_MESSAGE), method.name
 
 
-def test_the_pieces_of_an_unfinished_request_count_against_the_budget() -> None:
+async def test_the_pieces_of_an_unfinished_request_count_against_the_budget() -> None:
     async def test(served: Served) -> None:
         served.memory.requests.limit = 200_000
         call = (await served.channel()).stream_stream(STREAM)(metadata=((PIECE_BYTES_KEY, "10000"),))
@@ -425,4 +420,4 @@ def test_the_pieces_of_an_unfinished_request_count_against_the_budget() -> None:
         assert await call.code() is not grpc.StatusCode.OK
         assert "too much memory" in await call.details()
 
-    run(test)
+    await run(test)

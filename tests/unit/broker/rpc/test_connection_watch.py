@@ -60,28 +60,25 @@ def is_closed(connection: socket.socket) -> bool:
     return True
 
 
-def run(watch: ConnectionWatch, test: Callable[[Watched], Awaitable[None]], host: str = "127.0.0.1") -> None:
+async def run(watch: ConnectionWatch, test: Callable[[Watched], Awaitable[None]], host: str = "127.0.0.1") -> None:
     async def log_in(_: bytes, context: Any) -> bytes:
         watch.logged_in(context.peer())
         return str(context.peer()).encode()
 
-    async def main() -> None:
-        server = broker_server()
-        methods: Any = {"Login": grpc.unary_unary_rpc_method_handler(log_in)}
-        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test", methods)])
-        port = open_port(server, f"{host}:0")
-        await server.start()
-        try:
-            with ExitStack() as exits:
-                await test(Watched(watch, host, port, exits))
-        finally:
-            await server.stop(0)
-
-    asyncio.run(main())
+    server = broker_server()
+    methods: Any = {"Login": grpc.unary_unary_rpc_method_handler(log_in)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("test", methods)])
+    port = open_port(server, f"{host}:0")
+    await server.start()
+    try:
+        with ExitStack() as exits:
+            await test(Watched(watch, host, port, exits))
+    finally:
+        await server.stop(0)
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_a_client_that_does_not_log_in_in_time_is_disconnected(host: str) -> None:
+async def test_a_client_that_does_not_log_in_in_time_is_disconnected(host: str) -> None:
     async def test(watched: Watched) -> None:
         async with client_channel(f"{host}:{watched.port}") as channel:
             log_in: Any = channel.unary_unary("/test/Login")
@@ -96,10 +93,10 @@ def test_a_client_that_does_not_log_in_in_time_is_disconnected(host: str) -> Non
             await watched.only_closed([later], [])
             assert await log_in(b"") == peer, "the connection with a login is still the same"
 
-    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test, host)
+    await run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test, host)
 
 
-def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_closed() -> None:
+async def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_closed() -> None:
     async def test(watched: Watched) -> None:
         old = [await watched.connect() for _ in range(2)]
         await watched.look()
@@ -107,10 +104,10 @@ def test_of_too_many_unauthenticated_connections_of_an_address_the_oldest_are_cl
         await watched.look()
         await watched.only_closed(old, staying)
 
-    run(ConnectionWatch(GrpcLimits(unauthenticated_per_ip_max=2), memory(), has_logins=True), test)
+    await run(ConnectionWatch(GrpcLimits(unauthenticated_per_ip_max=2), memory(), has_logins=True), test)
 
 
-def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:
+async def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:
     async def test(watched: Watched) -> None:
         staying = [await watched.connect(host) for host in ("127.0.0.1", "127.0.0.1", "127.0.0.2")]
         await watched.look()
@@ -118,11 +115,11 @@ def test_of_too_many_connections_of_an_address_the_newest_are_closed() -> None:
         await watched.look(100 * LATE_S)
         await watched.only_closed([third], staying)
 
-    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=2), memory(), has_logins=False), test)
+    await run(ConnectionWatch(GrpcLimits(connections_per_ip_max=2), memory(), has_logins=False), test)
 
 
 @pytest.mark.parametrize("has_same_port", [False, True])
-def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> None:
+async def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> None:
     async def test(watched: Watched) -> None:
         address = ("127.0.0.2", watched.port) if has_same_port else ("127.0.0.1", 0)
         with socket.create_server(address) as other, socket.create_connection(other.getsockname()) as client:
@@ -133,10 +130,10 @@ def test_other_sockets_of_the_process_are_left_alone(has_same_port: bool) -> Non
                 await watched.only_closed([refused], [client])
             await watched.connect()  # the port itself is still open
 
-    run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), memory(), has_logins=False), test)
+    await run(ConnectionWatch(GrpcLimits(connections_per_ip_max=0), memory(), has_logins=False), test)
 
 
-def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
+async def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None:
     async def test(watched: Watched) -> None:
         connections = [await watched.connect() for _ in range(2)]
         peers = [f"ipv4:127.0.0.1:{each.getsockname()[1]}" for each in connections]
@@ -146,11 +143,11 @@ def test_a_client_that_is_expelled_is_disconnected_in_spite_of_a_login() -> None
         await watched.look()
         await watched.only_closed(connections[:1], connections[1:])
 
-    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test)
+    await run(ConnectionWatch(GrpcLimits(), memory(), has_logins=True), test)
 
 
 @pytest.mark.buffers("grpc_connections")
-def test_one_address_cannot_keep_all_connections() -> None:
+async def test_one_address_cannot_keep_all_connections() -> None:
     async def test(watched: Watched) -> None:
         watched.watch.places.limit = 20
         staying = [await watched.connect(host) for host in ("127.0.0.2", *18 * ["127.0.0.1"])]
@@ -159,10 +156,10 @@ def test_one_address_cannot_keep_all_connections() -> None:
         await watched.look(1.0)
         await watched.only_closed([newest], staying)
 
-    run(ConnectionWatch(GrpcLimits(), memory(), has_logins=False), test)
+    await run(ConnectionWatch(GrpcLimits(), memory(), has_logins=False), test)
 
 
-def test_a_connection_that_has_ended_is_forgotten() -> None:
+async def test_a_connection_that_has_ended_is_forgotten() -> None:
     known = memory()
 
     async def test(watched: Watched) -> None:
@@ -174,7 +171,7 @@ def test_a_connection_that_has_ended_is_forgotten() -> None:
                 await watched.look()
         assert list(known.connections) == peers[:1]
 
-    run(ConnectionWatch(GrpcLimits(), known, has_logins=False), test)
+    await run(ConnectionWatch(GrpcLimits(), known, has_logins=False), test)
 
 
 def test_a_client_is_gone_once_it_has_closed_its_end_even_if_the_server_has_not_noticed() -> None:

@@ -111,7 +111,7 @@ def test_what_was_read_before_a_login_ends_is_answered_after_it() -> None:
     run_virtual(main)
 
 
-def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in() -> None:
+async def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in() -> None:
     """It must not look like a fault of the broker, with a traceback in the log."""
     has_ended = False
 
@@ -134,7 +134,7 @@ def test_a_call_whose_login_ends_before_its_request_has_come_is_told_to_log_in()
     logins: Any = SimpleNamespace(admit=admit, watch=lambda _: lambda: False)
     call: Any = SimpleNamespace(peer=str, read=read, add_done_callback=lambda _: None)
     with pytest.raises(LoginRequired):
-        asyncio.run(cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call)))
+        await cast(Any, LoginGuard(logins)._call(describe, is_single=True)(None, call))
 
 
 def test_a_stream_whose_login_ends_before_it_is_served_is_told_to_log_in() -> None:

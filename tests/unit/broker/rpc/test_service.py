@@ -108,7 +108,7 @@ async def test_a_stop_ends_the_produce_streams_that_clients_keep_open() -> None:
         assert await asyncio.gather(*streams) == [[], []]
 
 
-def described(resources: int) -> tuple[broker_pb2.DescribeConfigsResponse, int]:
+async def described(resources: int) -> tuple[broker_pb2.DescribeConfigsResponse, int]:
     """Describes this many topics with one long setting. Also returns how many time slices other tasks had."""
     config = DescribedConfig("name", "x" * 1_000_000, ConfigSource.TOPIC, "string", "", read_only=False)
     others_ran = 0
@@ -119,34 +119,32 @@ def described(resources: int) -> tuple[broker_pb2.DescribeConfigsResponse, int]:
             others_ran += 1
             await asyncio.sleep(0)
 
-    async def main() -> broker_pb2.DescribeConfigsResponse:
-        configs = SimpleNamespace(describe=lambda *_: DescribedResource(configs=[config]))
-        commands: Any = SimpleNamespace(image=lambda: None, configs=configs)
-        context: Any = Call()
-        service = grpc_service(commands=commands)
-        topic = broker_pb2.ConfigResource(resource_name="t")
-        request = broker_pb2.DescribeConfigsRequest(resources=[topic] * resources)
-        waiting = asyncio.create_task(others())
-        try:
-            return await service.DescribeConfigs(request, context)
-        finally:
-            waiting.cancel()
-
-    return asyncio.run(main()), others_ran
+    configs = SimpleNamespace(describe=lambda *_: DescribedResource(configs=[config]))
+    commands: Any = SimpleNamespace(image=lambda: None, configs=configs)
+    context: Any = Call()
+    service = grpc_service(commands=commands)
+    topic = broker_pb2.ConfigResource(resource_name="t")
+    request = broker_pb2.DescribeConfigsRequest(resources=[topic] * resources)
+    waiting = asyncio.create_task(others())
+    try:
+        response = await service.DescribeConfigs(request, context)
+    finally:
+        waiting.cancel()
+    return response, others_ran
 
 
-def test_others_have_their_turn_while_the_settings_of_many_topics_are_described(
+async def test_others_have_their_turn_while_the_settings_of_many_topics_are_described(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
-    response, others_ran = described(5)
+    response, others_ran = await described(5)
     assert len(response.resources) == 5
     assert others_ran >= 5
 
 
-def test_settings_that_no_message_could_hold_are_not_gathered() -> None:
+async def test_settings_that_no_message_could_hold_are_not_gathered() -> None:
     with pytest.raises(Refused, match="ask for fewer"):
-        described(40)
+        await described(40)
 
 
 async def test_a_request_names_no_more_than_others_can_wait_for(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,32 +96,29 @@ async def test_a_limit_counts_for_new_connections_until_it_is_deleted(tmp_path: 
         assert await node.ask()
 
 
-def test_each_part_gets_its_value_and_one_bad_value_stops_no_other(
+async def test_each_part_gets_its_value_and_one_bad_value_stops_no_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def main() -> None:
-        async with running(tmp_path) as node:
-            await node.store(
-                {
-                    "max.connections": "many",
-                    "max.connections.per.ip": "0",
-                    "max.connections.per.ip.overrides": "127.0.0.1:5",
-                    "log.cleaner.backoff.ms": "7",
-                    "producer.id.expiration.ms": "8",
-                    "group.consumer.assignment.interval.ms": "9",
-                    "num.io.threads": "10",
-                }
-            )
-            assert node.broker.log_manager.cleaner._config.backoff_ms == 7
-            assert node.broker.log_manager.producer_id_expiration_ms == 8
-            assert node.broker.groups.settings.of("g").consumer_assignment_interval_ms == 9
-            assert node.parts.grpc_connections.is_needed is False  # other brokers use that listener
-            assert await node.ask()
-            assert (node.dynamic.rejected, node.has_fault) == ({"max.connections"}, True)
-            await node.store({"max.connections": None})
-            assert not node.has_fault
-
-    asyncio.run(main())
+    async with running(tmp_path) as node:
+        await node.store(
+            {
+                "max.connections": "many",
+                "max.connections.per.ip": "0",
+                "max.connections.per.ip.overrides": "127.0.0.1:5",
+                "log.cleaner.backoff.ms": "7",
+                "producer.id.expiration.ms": "8",
+                "group.consumer.assignment.interval.ms": "9",
+                "num.io.threads": "10",
+            }
+        )
+        assert node.broker.log_manager.cleaner._config.backoff_ms == 7
+        assert node.broker.log_manager.producer_id_expiration_ms == 8
+        assert node.broker.groups.settings.of("g").consumer_assignment_interval_ms == 9
+        assert node.parts.grpc_connections.is_needed is False  # other brokers use that listener
+        assert await node.ask()
+        assert (node.dynamic.rejected, node.has_fault) == ({"max.connections"}, True)
+        await node.store({"max.connections": None})
+        assert not node.has_fault
     assert sum("have no effect on this broker: num.io.threads" in each for each in caplog.messages) == 1
 
 

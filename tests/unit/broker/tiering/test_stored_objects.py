@@ -1,6 +1,5 @@
 """Which object a leader adopts after `klamm recover`."""
 
-import asyncio
 from types import SimpleNamespace
 
 import pytest
@@ -27,7 +26,7 @@ def upload(bucket: SimulatedBucket, offset: int, earlier: list[RemoteObject], at
 
 @pytest.mark.rules("B6")
 @pytest.mark.parametrize("committed", [0, 1])
-def test_an_attempt_that_a_later_footer_leaves_out_is_not_adopted(committed: int) -> None:
+async def test_an_attempt_that_a_later_footer_leaves_out_is_not_adopted(committed: int) -> None:
     """The cluster has swept it before the recovery, and that deletion may still be on its way."""
     bucket = SimulatedBucket()
     bucket.prefix = "cluster/"
@@ -36,10 +35,7 @@ def test_an_attempt_that_a_later_footer_leaves_out_is_not_adopted(committed: int
     lacks_second_record = SimpleNamespace(log_continues=lambda end_offset, epoch: end_offset <= 1)
     partition = SimpleNamespace(topic_id_partition=PARTITION, log=None, bucket=lacks_second_record)
 
-    async def adopted() -> RemoteObject:
-        stored = StoredObjects(bucket, partition, lambda: None)
-        await stored.load()
-        _, footer = await stored.find_unlisted(RemoteLogRecord(is_tiered=True), history_end=1)
-        return footer.entry
-
-    assert asyncio.run(adopted()).key == attempts[committed].key
+    stored = StoredObjects(bucket, partition, lambda: None)
+    await stored.load()
+    _, footer = await stored.find_unlisted(RemoteLogRecord(is_tiered=True), history_end=1)
+    assert footer.entry.key == attempts[committed].key

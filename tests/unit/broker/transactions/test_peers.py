@@ -93,38 +93,34 @@ class RefusingService(ForwardingService):
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
 
 
-def peers(
+async def peers(
     test: Callable[[GrpcPeers, Broker, Callable[[Endpoint], None]], Awaitable[None]],
     servicer_class: type[ForwardingService] = ForwardingService,
 ) -> None:
     """Runs a test against a broker 2 that listens on a real port. The last argument gives it another address."""
+    broker, server = Broker(), grpc.aio.server()
+    seen = replace(MetadataImage.empty(), first_leader_epoch=MARKER.coordinator_epoch)
+    writer = MarkerWriter(broker, broker.end_group_transaction, lambda: seen)
+    servicer = servicer_class()
+    broker.service = TransactionService(servicer, broker.check, writer)
+    add_ForwardingServicer_to_server(servicer, server)
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    images: list[MetadataImage] = []
 
-    async def main() -> None:
-        broker, server = Broker(), grpc.aio.server()
-        seen = replace(MetadataImage.empty(), first_leader_epoch=MARKER.coordinator_epoch)
-        writer = MarkerWriter(broker, broker.end_group_transaction, lambda: seen)
-        servicer = servicer_class()
-        broker.service = TransactionService(servicer, broker.check, writer)
-        add_ForwardingServicer_to_server(servicer, server)
-        port = server.add_insecure_port("127.0.0.1:0")
-        await server.start()
-        images: list[MetadataImage] = []
+    def listen(endpoint: Endpoint) -> None:
+        image = cluster_of(2).image
+        registered = replace(image.brokers[PEER], endpoints=MappingProxyType({GRPC_LISTENER: endpoint}))
+        images.append(replace(image, brokers={PEER: registered}))
 
-        def listen(endpoint: Endpoint) -> None:
-            image = cluster_of(2).image
-            registered = replace(image.brokers[PEER], endpoints=MappingProxyType({GRPC_LISTENER: endpoint}))
-            images.append(replace(image, brokers={PEER: registered}))
-
-        listen(Endpoint("127.0.0.1", port))
-        links = Links(BrokerId(1), lambda: images[-1], ForwardingService(), TCP)
-        try:
-            await test(GrpcPeers(links), broker, listen)
-        finally:
-            await links.close()
-            servicer.close()
-            await server.stop(None)
-
-    asyncio.run(main())
+    listen(Endpoint("127.0.0.1", port))
+    links = Links(BrokerId(1), lambda: images[-1], ForwardingService(), TCP)
+    try:
+        await test(GrpcPeers(links), broker, listen)
+    finally:
+        await links.close()
+        servicer.close()
+        await server.stop(None)
 
 
 def question(partitions: int = 3) -> VerificationRequest:
@@ -133,26 +129,26 @@ def question(partitions: int = 3) -> VerificationRequest:
     return VerificationRequest("t", ProducerId(2**40), ProducerEpoch(4), wanted, True, topic_ids, LeaderEpoch(3))
 
 
-def test_a_question_and_its_answer_arrive_as_they_were() -> None:
+async def test_a_question_and_its_answer_arrive_as_they_were() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         for _ in range(2):
             errors = await client.check_partitions(PEER, question(), 10_000)
             assert errors == [ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NONE]
         assert broker.questions == [question()] * 2
 
-    peers(test)
+    await peers(test)
 
 
-def test_a_broker_without_the_stream_is_a_network_error_so_that_requests_are_repeated() -> None:
+async def test_a_broker_without_the_stream_is_a_network_error_so_that_requests_are_repeated() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         with pytest.raises(NetworkError):
             await client.check_partitions(PEER, question(), 10_000)
         assert broker.questions == []
 
-    peers(test, RefusingService)
+    await peers(test, RefusingService)
 
 
-def test_a_request_does_not_wait_for_the_one_before_it() -> None:
+async def test_a_request_does_not_wait_for_the_one_before_it() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         broker.hangs = True
         first = asyncio.ensure_future(client.check_partitions(PEER, question(), 60_000))
@@ -164,10 +160,10 @@ def test_a_request_does_not_wait_for_the_one_before_it() -> None:
         with pytest.raises(NetworkError, match="closed"):
             await first
 
-    peers(test)
+    await peers(test)
 
 
-def test_a_stream_is_not_read_while_too_many_of_its_requests_are_in_progress() -> None:
+async def test_a_stream_is_not_read_while_too_many_of_its_requests_are_in_progress() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         broker.hangs = True
         count = IN_FLIGHT_MAX + 10
@@ -177,20 +173,20 @@ def test_a_stream_is_not_read_while_too_many_of_its_requests_are_in_progress() -
         broker.resumed.set()
         assert len(await answers) == count
 
-    peers(test)
+    await peers(test)
 
 
-def test_a_broker_that_is_stopping_writes_no_markers() -> None:
+async def test_a_broker_that_is_stopping_writes_no_markers() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         broker.service.close()
         with pytest.raises(NetworkError):
             await client.write_markers(PEER, [EndedTransaction(MARKER, 2, [TransactionPartition("a", 0)])], 10_000)
         assert broker.markers == []
 
-    peers(test)
+    await peers(test)
 
 
-def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
+async def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
     async def test(client: GrpcPeers, broker: Broker, listen: Callable[[Endpoint], None]) -> None:
         await client.check_partitions(PEER, question(), 10_000)
         broker.fails = True
@@ -202,10 +198,10 @@ def test_a_broken_stream_is_replaced_by_the_next_request() -> None:
         await until(lambda: bool(link.failure))
         assert len(await client.check_partitions(PEER, question(), 10_000)) == 3
 
-    peers(test)
+    await peers(test)
 
 
-def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinator() -> None:
+async def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinator() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         topic_id, abort = uuid4(), MARKER._replace(commits=False, decision=0)
         errors = await client.write_markers(
@@ -223,10 +219,10 @@ def test_markers_arrive_as_they_were_and_those_of_offsets_at_the_group_coordinat
             (9, abort, 0, 0),
         ]
 
-    peers(test)
+    await peers(test)
 
 
-def test_leaders_are_notified_of_partitions_that_were_added() -> None:
+async def test_leaders_are_notified_of_partitions_that_were_added() -> None:
     async def test(client: GrpcPeers, broker: Broker, _: Any) -> None:
         added, topic_id = AddedPartition(ProducerId(2**40), ProducerEpoch(4), LeaderEpoch(3), 2**41), uuid4()
         partitions = [TransactionPartition("a", 0, topic_id), TransactionPartition("b", 1)]
@@ -235,10 +231,10 @@ def test_leaders_are_notified_of_partitions_that_were_added() -> None:
         await until(lambda: len(broker.added) == 2)
         assert broker.added == [(TopicPartition("a", 0), topic_id, added), (TopicPartition("b", 1), None, added)]
 
-    peers(test)
+    await peers(test)
 
 
-def test_whatever_breaks_is_a_network_error() -> None:
+async def test_whatever_breaks_is_a_network_error() -> None:
     async def test(client: GrpcPeers, broker: Broker, listen: Callable[[Endpoint], None]) -> None:
         with pytest.raises(NetworkError, match="not registered"):
             await client.check_partitions(BrokerId(9), question(), 10_000)
@@ -250,10 +246,10 @@ def test_whatever_breaks_is_a_network_error() -> None:
         with pytest.raises(NetworkError, match="not responded"):
             await client.check_partitions(PEER, question(), 50)
 
-    peers(test)
+    await peers(test)
 
 
-def test_a_broker_that_has_moved_is_found_and_calls_to_its_old_address_end() -> None:
+async def test_a_broker_that_has_moved_is_found_and_calls_to_its_old_address_end() -> None:
     async def test(client: GrpcPeers, broker: Broker, listen: Callable[[Endpoint], None]) -> None:
         broker.hangs = True
         under_way = asyncio.ensure_future(client.check_partitions(PEER, question(), 60_000))
@@ -264,4 +260,4 @@ def test_a_broker_that_has_moved_is_found_and_calls_to_its_old_address_end() -> 
         with pytest.raises(NetworkError, match="closed"):
             await under_way
 
-    peers(test)
+    await peers(test)

@@ -1,6 +1,5 @@
 """What a broker learns from the output of its workers."""
 
-import asyncio
 import subprocess
 from typing import Any
 
@@ -13,7 +12,7 @@ WORKER = BrokerId(1001)
 
 
 @pytest.mark.parametrize(("lines", "behind"), [(["READY node"], {WORKER}), (["READY node", CAUGHT_UP], set())])
-def test_a_worker_that_serves_is_behind_until_it_says_otherwise(
+async def test_a_worker_that_serves_is_behind_until_it_says_otherwise(
     lines: list[str], behind: set[BrokerId], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     popen = subprocess.Popen
@@ -21,11 +20,8 @@ def test_a_worker_that_serves_is_behind_until_it_says_otherwise(
     def print_lines(_: object, **options: Any) -> subprocess.Popen[bytes]:
         return popen(["printf", "%s\\n", *lines], **options)
 
-    async def main() -> None:
-        workers = Workers([WORKER], {}, lambda: None)
-        workers.start()
-        await workers.wait_until_ended()
-        assert workers.are_serving and workers.behind == behind
-
     monkeypatch.setattr(subprocess, "Popen", print_lines)
-    asyncio.run(main())
+    workers = Workers([WORKER], {}, lambda: None)
+    workers.start()
+    await workers.wait_until_ended()
+    assert workers.are_serving and workers.behind == behind

@@ -1,6 +1,5 @@
 """Requests about the cluster and its controllers over the Kafka listener: answered by the broker, or forwarded."""
 
-import asyncio
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -440,31 +439,29 @@ def test_no_metrics_are_wanted_kip_714() -> None:
 
 
 @pytest.mark.parametrize("version", versions_of("init_producer_id"))
-def test_producer_ids(version: int) -> None:
+async def test_producer_ids(version: int) -> None:
     handlers = Handlers(cluster_of(1))
 
-    def init(**request: Any) -> tuple[str, int, int]:
-        response = handlers.ask("init_producer_id", version, **request)
+    async def init(**request: Any) -> tuple[str, int, int]:
+        response = await handlers.ask_async("init_producer_id", version, **request)
         return response.error_code.name, response.producer_id, response.producer_epoch
 
-    async def two() -> list[Any]:
-        return [await handlers.ask_async("init_producer_id", version) for _ in range(2)]
-
-    assert [(each.error_code, each.producer_id, each.producer_epoch) for each in asyncio.run(two())] == [
+    two = [await handlers.ask_async("init_producer_id", version) for _ in range(2)]
+    assert [(each.error_code, each.producer_id, each.producer_epoch) for each in two] == [
         (ErrorCode.none, 0, 0),
         (ErrorCode.none, 1, 0),
     ]
-    assert init(transactional_id="") == ("invalid_request", -1, -1)
+    assert await init(transactional_id="") == ("invalid_request", -1, -1)
     if version >= 3:
-        assert init(producer_id=5, producer_epoch=-1) == ("invalid_request", -1, -1)
-        assert init(producer_id=-1, producer_epoch=1) == ("invalid_request", -1, -1)
-        assert init(producer_id=1, producer_epoch=0) == ("none", 2, 0)
+        assert await init(producer_id=5, producer_epoch=-1) == ("invalid_request", -1, -1)
+        assert await init(producer_id=-1, producer_epoch=1) == ("invalid_request", -1, -1)
+        assert await init(producer_id=1, producer_epoch=0) == ("none", 2, 0)
     handlers.cluster.register(1)  # a newer process registered: this one gets no more blocks
     handlers.broker.producer_ids._next = handlers.broker.producer_ids._end
     handlers.broker.producer_ids._broker_epoch = lambda: 0  # type: ignore[assignment, return-value]
-    assert init() == ("coordinator_load_in_progress", -1, -1)
+    assert await init() == ("coordinator_load_in_progress", -1, -1)
     handlers.broker.producer_ids._broker_id = BrokerId(77)  # an id that no broker has registered
-    assert init() == ("coordinator_load_in_progress", -1, -1)
+    assert await init() == ("coordinator_load_in_progress", -1, -1)
     assert handlers.broker.broker_id == BrokerId(1)
 
 

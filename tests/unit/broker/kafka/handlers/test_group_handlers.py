@@ -84,7 +84,7 @@ class Groups:
         return self.response
 
 
-def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]:
+async def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]:
     """Returns the request that the coordinator got, and the response as a client decodes it."""
     groups = result if isinstance(result, Groups) else Groups(result)
     context = RequestContext(
@@ -99,11 +99,8 @@ def call(name: str, version: int, result: Any, **fields: Any) -> tuple[Any, Any]
     request = in_version(getattr(request_schema(name, version), class_name(name, "Request")), **fields)
     handle: Callable[[Any, RequestContext], Any] = importlib.import_module(f"klamm.broker.kafka.handlers.{name}").handle
 
-    async def main() -> Any:
-        outcome = handle(request, context)
-        return await outcome if isinstance(outcome, Awaitable) else outcome
-
-    response = asyncio.run(main())
+    outcome = handle(request, context)
+    response = await outcome if isinstance(outcome, Awaitable) else outcome
     return groups.asked, over_the_wire(response, response_class(name, version))
 
 
@@ -127,12 +124,12 @@ def join_fields(version: int) -> dict[str, Any]:
 
 
 @versions("join_group")
-def test_join(version: int) -> None:
+async def test_join(version: int) -> None:
     result = JoinResult(
         *(ErrorCode.NONE, "m-1", 7, "consumer", "range", "m-1", True),
         (JoinedMember("m-1", "i-1", b"r"), JoinedMember("m-2", None, b"")),
     )
-    asked, response = call("join_group", version, result, **join_fields(version))
+    asked, response = await call("join_group", version, result, **join_fields(version))
     assert asked == JoinRequest(
         group_id="g",
         member_id="m-1",
@@ -159,17 +156,17 @@ def test_join(version: int) -> None:
 
 
 @versions("join_group")
-def test_a_refused_join(version: int) -> None:
+async def test_a_refused_join(version: int) -> None:
     result = JoinResult(ErrorCode.MEMBER_ID_REQUIRED, "m-9")
-    _, response = call("join_group", version, result, **join_fields(version))
+    _, response = await call("join_group", version, result, **join_fields(version))
     assert (response.error_code, response.generation_id, response.leader) == (ErrorCode.MEMBER_ID_REQUIRED, -1, "")
     assert (response.member_id, response.members) == ("m-9", ())
     assert response.protocol_name == (None if version >= 7 else "")
 
 
-def test_a_full_coordinator_is_not_reported_as_a_full_group() -> None:
+async def test_a_full_coordinator_is_not_reported_as_a_full_group() -> None:
     results = [JoinResult(ErrorCode.GROUP_MAX_SIZE_REACHED, lacks_room=lacks_room) for lacks_room in (False, True)]
-    errors = [call("join_group", 5, result, **join_fields(5))[1].error_code for result in results]
+    errors = [(await call("join_group", 5, result, **join_fields(5)))[1].error_code for result in results]
     assert errors == [ErrorCode.GROUP_MAX_SIZE_REACHED, ErrorCode.POLICY_VIOLATION]
 
 
@@ -187,9 +184,9 @@ def sync_fields(version: int, **changes: Any) -> dict[str, Any]:
 
 
 @versions("sync_group")
-def test_sync(version: int) -> None:
+async def test_sync(version: int) -> None:
     result = SyncResult(ErrorCode.NONE, "consumer", "range", b"a")
-    asked, response = call("sync_group", version, result, **sync_fields(version))
+    asked, response = await call("sync_group", version, result, **sync_fields(version))
     assert asked == SyncRequest(
         group_id="g",
         generation_id=7,
@@ -205,22 +202,22 @@ def test_sync(version: int) -> None:
 
 
 @versions("sync_group")
-def test_a_refused_sync(version: int) -> None:
-    _, response = call("sync_group", version, SyncResult(ErrorCode.ILLEGAL_GENERATION), **sync_fields(version))
+async def test_a_refused_sync(version: int) -> None:
+    _, response = await call("sync_group", version, SyncResult(ErrorCode.ILLEGAL_GENERATION), **sync_fields(version))
     assert (response.error_code, response.assignment) == (ErrorCode.ILLEGAL_GENERATION, b"")
 
 
 @pytest.mark.parametrize("absent", ["protocol_type", "protocol_name"])
-def test_a_sync_of_version_5_must_name_the_protocol(absent: str) -> None:
-    asked, response = call("sync_group", 5, SyncResult(ErrorCode.NONE), **sync_fields(5, **{absent: None}))
+async def test_a_sync_of_version_5_must_name_the_protocol(absent: str) -> None:
+    asked, response = await call("sync_group", 5, SyncResult(ErrorCode.NONE), **sync_fields(5, **{absent: None}))
     assert asked is None
     assert response.error_code == ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 
 
 @versions("heartbeat")
-def test_heartbeat(version: int) -> None:
+async def test_heartbeat(version: int) -> None:
     fields = {"group_id": "g", "generation_id": 7, "member_id": "m-1", "group_instance_id": "i-1"}
-    asked, response = call("heartbeat", version, ErrorCode.REBALANCE_IN_PROGRESS, **fields)
+    asked, response = await call("heartbeat", version, ErrorCode.REBALANCE_IN_PROGRESS, **fields)
     assert asked == HeartbeatRequest("g", 7, "m-1", "i-1" if version >= 3 else None)
     assert response.error_code == ErrorCode.REBALANCE_IN_PROGRESS
 
@@ -234,10 +231,10 @@ class Leavers(Groups):
 
 
 @versions("leave_group")
-def test_leave(version: int) -> None:
+async def test_leave(version: int) -> None:
     if version < 3:
         refusal = Leavers([ErrorCode.UNKNOWN_MEMBER_ID])
-        asked, response = call("leave_group", version, refusal, group_id="g", member_id="m-1")
+        asked, response = await call("leave_group", version, refusal, group_id="g", member_id="m-1")
         assert [(member.member_id, member.group_instance_id) for member in asked.members] == [("m-1", None)]
         assert response.error_code == ErrorCode.UNKNOWN_MEMBER_ID
         return
@@ -247,7 +244,7 @@ def test_leave(version: int) -> None:
         in_version(identity, member_id="", group_instance_id="i-2", reason=None),
     )
     errors = [ErrorCode.NONE, ErrorCode.UNKNOWN_MEMBER_ID]
-    asked, response = call("leave_group", version, Leavers(errors), group_id="g", members=members)
+    asked, response = await call("leave_group", version, Leavers(errors), group_id="g", members=members)
     assert [member.reason for member in asked.members] == ["enough" if version >= 5 else None, None]
     assert response.error_code == 0
     responses = [(member.member_id, member.group_instance_id, member.error_code) for member in response.members]
@@ -255,16 +252,16 @@ def test_leave(version: int) -> None:
 
 
 @versions("leave_group")
-def test_a_refused_leave(version: int) -> None:
+async def test_a_refused_leave(version: int) -> None:
     result = LeaveResult(ErrorCode.NOT_COORDINATOR)
-    _, response = call("leave_group", version, result, group_id="g", member_id="m-1", members=())
+    _, response = await call("leave_group", version, result, group_id="g", member_id="m-1", members=())
     assert response.error_code == ErrorCode.NOT_COORDINATOR
 
 
 @versions("describe_groups")
-def test_describe(version: int) -> None:
+async def test_describe(version: int) -> None:
     fields = {"groups": ("g", "gone", "far"), "include_authorized_operations": True}
-    asked, response = call("describe_groups", version, [STABLE, DEAD, ELSEWHERE], **fields)
+    asked, response = await call("describe_groups", version, [STABLE, DEAD, ELSEWHERE], **fields)
     assert asked == ("g", "gone", "far")
     group, gone, far = response.groups
     assert (group.error_code, group.group_state) == (0, "Stable")
@@ -285,29 +282,29 @@ def test_describe(version: int) -> None:
         assert group.error_message is None
 
 
-def test_a_group_that_is_named_twice_is_described_once() -> None:
-    asked, _ = call("describe_groups", 5, [STABLE], groups=("g", "g"), include_authorized_operations=False)
+async def test_a_group_that_is_named_twice_is_described_once() -> None:
+    asked, _ = await call("describe_groups", 5, [STABLE], groups=("g", "g"), include_authorized_operations=False)
     assert asked == ("g",)
 
 
-def test_authorized_operations_are_told_when_asked_for() -> None:
-    _, response = call("describe_groups", 5, [STABLE], groups=("g",), include_authorized_operations=False)
+async def test_authorized_operations_are_told_when_asked_for() -> None:
+    _, response = await call("describe_groups", 5, [STABLE], groups=("g",), include_authorized_operations=False)
     assert response.groups[0].authorized_operations == authorized_operations.NOT_ASKED
 
 
-def test_a_group_that_is_not_found_is_dead_for_older_clients() -> None:
+async def test_a_group_that_is_not_found_is_dead_for_older_clients() -> None:
     absent = DescribedGroup("gone", ErrorCode.GROUP_ID_NOT_FOUND, "Group gone is not a classic group.")
-    _, old = call("describe_groups", 5, [absent], groups=("gone",), include_authorized_operations=False)
+    _, old = await call("describe_groups", 5, [absent], groups=("gone",), include_authorized_operations=False)
     assert (old.groups[0].error_code, old.groups[0].group_state) == (0, "Dead")
-    _, new = call("describe_groups", 6, [absent], groups=("gone",), include_authorized_operations=False)
+    _, new = await call("describe_groups", 6, [absent], groups=("gone",), include_authorized_operations=False)
     assert new.groups[0].error_message == "Group gone is not a classic group."
 
 
 @versions("list_groups")
-def test_list(version: int) -> None:
+async def test_list(version: int) -> None:
     groups = [ListedGroup("g", "consumer", GroupState.PREPARING_REBALANCE, GroupType.CLASSIC)]
     fields = {"states_filter": (" stable", "EMPTY", "odd"), "types_filter": ("Classic",)}
-    asked, response = call("list_groups", version, (ErrorCode.NONE, groups), **fields)
+    asked, response = await call("list_groups", version, (ErrorCode.NONE, groups), **fields)
     states = ("Stable", "Empty", "odd") if version >= 4 else ()
     assert asked == (states, ("classic",) if version >= 5 else ())
     (group,) = response.groups
@@ -318,7 +315,7 @@ def test_list(version: int) -> None:
         assert group.group_type == "classic"
 
 
-def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(scheduler.Scheduler, "slice_seconds", lambda _: 0)  # every step ends its time slice
     groups = [ListedGroup(f"g{number}", "consumer", GroupState.STABLE, GroupType.CLASSIC) for number in range(100)]
     count = 0
@@ -335,15 +332,15 @@ def test_others_have_their_turn_while_many_groups_are_listed(monkeypatch: pytest
         count += 1
         asyncio.get_running_loop().call_soon(another_turn)
 
-    _, response = call("list_groups", 4, Listing(None), states_filter=())
+    _, response = await call("list_groups", 4, Listing(None), states_filter=())
     assert [group.group_id for group in response.groups] == [group.group_id for group in groups]
     assert count > 50
 
 
 @versions("delete_groups")
-def test_delete(version: int) -> None:
+async def test_delete(version: int) -> None:
     errors = [ErrorCode.NONE, ErrorCode.NON_EMPTY_GROUP]
-    asked, response = call("delete_groups", version, errors, groups_names=("a", "b", "a"))
+    asked, response = await call("delete_groups", version, errors, groups_names=("a", "b", "a"))
     assert asked == ("a", "b")
     assert [(result.group_id, result.error_code) for result in response.results] == [
         ("a", 0),

@@ -153,17 +153,15 @@ def test_topics_come_to_be_when_they_are_asked_for(version: int) -> None:
     assert response.topics[0].partitions[0].leader_id == 1
 
 
-def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
+async def test_nobody_waits_for_a_new_topic_while_there_is_no_controller() -> None:
     handlers = handlers_of(1)
     handlers.cluster.create_topic("a", 1, 1)
     handlers.controllers.silent = True
 
-    async def ask() -> Any:
-        async with asyncio.timeout(1):
-            topics = [{"name": "new"}, {"name": "a"}]
-            return await handlers.ask_async("metadata", 9, topics=topics, allow_auto_topic_creation=True)
-
-    assert set(errors(asyncio.run(ask()))) == {KafkaErrorCode.unknown_topic_or_partition, NONE}
+    async with asyncio.timeout(1):
+        topics = [{"name": "new"}, {"name": "a"}]
+        response = await handlers.ask_async("metadata", 9, topics=topics, allow_auto_topic_creation=True)
+    assert set(errors(response)) == {KafkaErrorCode.unknown_topic_or_partition, NONE}
 
 
 def test_a_first_write_does_not_create_an_inbox_that_would_deliver_nothing() -> None:
@@ -271,7 +269,7 @@ def delete_command(name: str) -> Any:
     return DeleteTopicsCommand(topics=[TopicReference(name=name)])
 
 
-def test_thousands_of_topics_do_not_hold_up_others() -> None:
+async def test_thousands_of_topics_do_not_hold_up_others() -> None:
     cluster = cluster_of(1)
     cluster.create_topic("a", 1, 1)
     image = cluster.image
@@ -288,15 +286,11 @@ def test_thousands_of_topics_do_not_hold_up_others() -> None:
     descriptions = TopicDescriptions().of(cluster.image, KAFKA_LISTENER, 12, 0)
     turns = 0
 
-    async def main() -> list[bytes]:
-        nonlocal turns
-        response = asyncio.ensure_future(descriptions.topics(tuple(topics.values())))
-        while not response.done():
-            turns += 1
-            await asyncio.sleep(0)
-        return await response
-
-    assert len(asyncio.run(main())) == 10_000
+    response = asyncio.ensure_future(descriptions.topics(tuple(topics.values())))
+    while not response.done():
+        turns += 1
+        await asyncio.sleep(0)
+    assert len(await response) == 10_000
     assert turns > 5
 
 

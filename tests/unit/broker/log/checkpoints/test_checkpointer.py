@@ -104,46 +104,40 @@ def test_only_logs_that_have_changed_or_are_not_committed_are_visited() -> None:
     assert not folder.visits
 
 
-def test_a_running_checkpoint_holds_up_neither_a_new_log_nor_the_truncation_of_unflushed_records() -> None:
-    folder = Folder()
+async def test_a_running_checkpoint_holds_up_neither_a_new_log_nor_the_truncation_of_unflushed_records() -> None:
+    folder = await asyncio.to_thread(Folder)
     (log,) = folder.logs
     append(log)
     folder.high_watermarks = [5]
 
-    async def main() -> None:
-        async with folder.slow_checkpoint():
-            folder.manager.create("other", uuid4(), 0, CONFIG).truncate_fully_and_start_at(Offset(7))
-            assert not log.checkpoint.prepare_truncation(Offset(10))
-            log.truncate_to(Offset(10))
-
-    asyncio.run(main())
+    async with folder.slow_checkpoint():
+        folder.manager.create("other", uuid4(), 0, CONFIG).truncate_fully_and_start_at(Offset(7))
+        assert not log.checkpoint.prepare_truncation(Offset(10))
+        log.truncate_to(Offset(10))
     assert not folder.disk.checkpoints_on_loop
 
 
 @pytest.mark.rules("18")
 @pytest.mark.mutant("running_checkpoint_ignored")
-def test_a_checkpoint_that_is_being_written_counts_as_written() -> None:
-    folder = Folder()
+async def test_a_checkpoint_that_is_being_written_counts_as_written() -> None:
+    folder = await asyncio.to_thread(Folder)
     (log,) = folder.logs
     append(log)
     log.unsynced.flush_now(log.log_end_offset)
     new = folder.manager.create("new", uuid4(), 0, CONFIG)
 
-    async def main() -> None:
-        async with folder.slow_checkpoint():
-            assert log.checkpoint.prepare_truncation(Offset(10))
-            folder.manager.delete(TopicIdPartition(new.topic_id, 0))
-            assert folder.manager.checkpointer.is_name_in_use(new.topic_partition)
-
-    asyncio.run(main())
-    folder.checkpoint()
+    async with folder.slow_checkpoint():
+        assert log.checkpoint.prepare_truncation(Offset(10))
+        folder.manager.delete(TopicIdPartition(new.topic_id, 0))
+        assert folder.manager.checkpointer.is_name_in_use(new.topic_partition)
+    await folder.manager.checkpoint()
     assert not folder.manager.checkpointer.is_name_in_use(new.topic_partition)
 
 
 @pytest.mark.rules("18")
 @pytest.mark.parametrize(("offset", "stored"), [(7, (4, 4)), (2, (2, 2))])
-def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stored: tuple[int, int]) -> None:
-    folder = Folder(5)
+async def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stored: tuple[int, int]) -> None:
+    folder = await asyncio.to_thread(Folder, 5)
 
     async def truncate(log: PartitionLog) -> None:
         assert log.checkpoint.prepare_truncation(Offset(offset))
@@ -153,12 +147,9 @@ def test_prepared_truncations_share_one_checkpoint_in_a_thread(offset: int, stor
         log.truncate_to(Offset(offset))
         log.checkpoint.write()
 
-    async def main() -> None:
-        await asyncio.gather(*map(truncate, folder.logs))
-
-    asyncio.run(main())
+    await asyncio.gather(*map(truncate, folder.logs))
     assert folder.disk.checkpoints <= 2 and not folder.disk.checkpoints_on_loop
-    folder.checkpoint()
+    await folder.manager.checkpoint()
     assert folder.stored(folder.logs[0]) == (offset, stored[1])
 
 

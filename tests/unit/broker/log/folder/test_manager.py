@@ -210,15 +210,12 @@ def test_the_checkpoints_are_kafkas(place: Place) -> None:
     assert text["replication-offset-checkpoint"] == b"0\n2\na 11 0\nt 0 0\n"
 
 
-def test_the_high_watermark_survives(place: Place) -> None:
+async def test_the_high_watermark_survives(place: Place) -> None:
     manager = filled(place)
 
-    async def main() -> None:
-        manager.start(lambda key: Offset(17) if key == KEY else None)
-        await manager.checkpointer.checkpoint()
-        await manager.shutdown(clean=False)
-
-    asyncio.run(main())
+    manager.start(lambda key: Offset(17) if key == KEY else None)
+    await manager.checkpointer.checkpoint()
+    await manager.shutdown(clean=False)
     again = opened(place)
     assert again.logs.high_watermark(KEY) == 17
     again.logs[KEY].truncate_to(Offset(9))
@@ -344,19 +341,16 @@ def test_a_topic_made_again_inherits_no_checkpoint(place: Place, how: str) -> No
     assert again.logs.high_watermark(other) == 0
 
 
-def test_a_checkpoint_collected_before_a_deletion_is_not_written_after_it(place: Place) -> None:
+async def test_a_checkpoint_collected_before_a_deletion_is_not_written_after_it(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     manager.logs[KEY].advance_log_start_to(Offset(15))
 
-    async def main() -> None:
-        late = asyncio.ensure_future(manager.checkpointer.checkpoint())
-        await asyncio.sleep(0)  # the offsets are collected, and a thread writes them
-        manager.delete(KEY)
-        manager.create("t", uuid4(), 0, CONFIG)
-        await late
-
-    asyncio.run(main())
+    late = asyncio.ensure_future(manager.checkpointer.checkpoint())
+    await asyncio.sleep(0)  # the offsets are collected, and a thread writes them
+    manager.delete(KEY)
+    manager.create("t", uuid4(), 0, CONFIG)
+    await late
     written = disk.files.get("/data/log-start-offset-checkpoint")
     assert written is None or b"t 0 15" not in bytes(written.data)
 
@@ -473,22 +467,19 @@ def test_an_old_log_start_hides_nothing_that_is_copied_below_it(place: Place, ho
     assert (again.log_start_offset, content(again)) == (3, before)
 
 
-def test_a_checkpoint_that_came_too_late_is_made_again(place: Place) -> None:
+async def test_a_checkpoint_that_came_too_late_is_made_again(place: Place) -> None:
     disk, _ = place
     manager = filled(place)
     manager.create("gone", uuid4(), 0, CONFIG)
     log = manager.logs[KEY]
     log.advance_log_start_to(Offset(15))
 
-    async def main() -> None:
-        late = asyncio.ensure_future(manager.checkpointer.checkpoint())
-        await asyncio.sleep(0)  # the offsets are collected, and a thread writes them
-        with manager.checkpointer.files._lock:  # it must wait for the lock
-            await asyncio.sleep(0)
-            manager.checkpointer.files.outdate()
-        await late
-
-    asyncio.run(main())
+    late = asyncio.ensure_future(manager.checkpointer.checkpoint())
+    await asyncio.sleep(0)  # the offsets are collected, and a thread writes them
+    with manager.checkpointer.files._lock:  # it must wait for the lock
+        await asyncio.sleep(0)
+        manager.checkpointer.files.outdate()
+    await late
     assert b"t 0 15" in bytes(disk.files["/data/log-start-offset-checkpoint"].data)
 
 

@@ -124,7 +124,7 @@ def test_offsets_inside_a_batch_count_up(count: int, config: TopicConfig) -> Non
 
 
 @pytest.mark.buffers("decompression")
-def test_one_batch_is_prepared_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_batch_is_prepared_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     from klamm.broker.replication.batches import batch_preparation
 
     events: list[str] = []
@@ -137,16 +137,13 @@ def test_one_batch_is_prepared_at_a_time(monkeypatch: pytest.MonkeyPatch) -> Non
     batch = bytes(keyed_batch(MANY, compression=1))
     unprepared = UnpreparedBatch(batch, check_batch(batch), COMPACTED, NOW_MS)
 
-    async def main() -> None:
-        preparation = BatchPreparation()
+    preparation = BatchPreparation()
 
-        async def one() -> None:
-            await preparation.prepare(unprepared)
-            events.append("ended")
+    async def one() -> None:
+        await preparation.prepare(unprepared)
+        events.append("ended")
 
-        await asyncio.gather(one(), one(), one())
-
-    asyncio.run(main())
+    await asyncio.gather(one(), one(), one())
     assert events == ["begun", "ended"] * 3
 
 

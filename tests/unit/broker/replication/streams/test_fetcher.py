@@ -118,7 +118,7 @@ async def test_a_stream_of_nothing_begins_with_its_credit(window_bytes: int, cre
     await fetcher.stop()
 
 
-def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:
+async def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:
     class Leaders(LostLeaders):
         def lost(self, broker_id: BrokerId) -> None:
             events.append(f"lost {broker_id}")
@@ -131,14 +131,11 @@ def test_a_broken_stream_is_reported_until_there_is_another_one() -> None:
         async def read(self) -> ReplicaFetchResponse:
             raise NetworkError("the leader has crashed")
 
-    async def main() -> None:
-        fetcher = fetcher_of(Breaking(), Leaders(FakeClock()))
-        fetcher.start()
-        async with asyncio.timeout(SECONDS_MAX):
-            await notified.wait()
-        await fetcher.stop()
-
     events: list[str] = []
     notified = asyncio.Event()
-    asyncio.run(main())
+    fetcher = fetcher_of(Breaking(), Leaders(FakeClock()))
+    fetcher.start()
+    async with asyncio.timeout(SECONDS_MAX):
+        await notified.wait()
+    await fetcher.stop()
     assert events == ["reached 1", "lost 1"]

@@ -147,18 +147,16 @@ def plain(credentials: Credentials, message: str) -> Login | None:
     return asyncio.run(PlainExchange(credentials, PasswordChecker()).take(message.encode())).login
 
 
-def test_plain_refuses_a_password_that_is_changed_while_it_is_checked() -> None:
+async def test_plain_refuses_a_password_that_is_changed_while_it_is_checked() -> None:
     """Over gRPC, its token would be signed with the new credential, and be good for an hour."""
     credentials = users("ann", mechanism=ScramMechanism.SCRAM_SHA_512)
     changed = scram_credential_record(ScramCredential.of_password("ann", ScramMechanism.SCRAM_SHA_512, "new", b"salt"))
 
-    async def main() -> None:
-        taking = asyncio.create_task(PlainExchange(credentials, PasswordChecker()).take(f"\0ann\0{PASSWORD}".encode()))
-        await asyncio.sleep(0)
-        credentials._image = lambda: MetadataImage.empty().replay([changed], MetadataOffset(1))
+    taking = asyncio.create_task(PlainExchange(credentials, PasswordChecker()).take(f"\0ann\0{PASSWORD}".encode()))
+    await asyncio.sleep(0)
+    credentials._image = lambda: MetadataImage.empty().replay([changed], MetadataOffset(1))
+    with pytest.raises(LoginError, match="has just changed"):
         await taking
-
-    fails(lambda: asyncio.run(main()), "has just changed")
 
 
 @pytest.mark.parametrize("mechanism", ScramMechanism)

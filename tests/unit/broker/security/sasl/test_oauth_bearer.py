@@ -162,15 +162,12 @@ class Server:
         return self.provider.key_set
 
 
-def run(test: Callable[[Server, KeySet], Any]) -> None:
-    async def main() -> None:
-        server = Server()
-        await test(server, KeySet("https://login.example.org/keys", 3600, server.read, lambda: server.now_s))
-
-    asyncio.run(main())
+async def run(test: Callable[[Server, KeySet], Any]) -> None:
+    server = Server()
+    await test(server, KeySet("https://login.example.org/keys", 3600, server.read, lambda: server.now_s))
 
 
-def test_a_new_key_is_found_and_invented_ones_cause_few_questions() -> None:
+async def test_a_new_key_is_found_and_invented_ones_cause_few_questions() -> None:
     async def test(server: Server, keys: KeySet) -> None:
         await log_in(PROVIDER.token(), keys)
         new = server.provider = IdentityProvider(key_id="key-2")
@@ -182,10 +179,10 @@ def test_a_new_key_is_found_and_invented_ones_cause_few_questions() -> None:
         await log_in(new.token(), keys)
         assert server.reads == 2
 
-    run(test)
+    await run(test)
 
 
-def test_known_keys_stay_while_the_server_is_down() -> None:
+async def test_known_keys_stay_while_the_server_is_down() -> None:
     async def test(server: Server, keys: KeySet) -> None:
         server.is_down = True
         with pytest.raises(LoginError):
@@ -196,10 +193,10 @@ def test_known_keys_stay_while_the_server_is_down() -> None:
         await log_in(PROVIDER.token(), keys)
         assert server.reads == 3
 
-    run(test)
+    await run(test)
 
 
-def test_known_keys_serve_while_the_server_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_known_keys_serve_while_the_server_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_set, "_WAIT_SECONDS", 0.01)
     goes_on = threading.Event()
 
@@ -215,10 +212,10 @@ def test_known_keys_serve_while_the_server_hangs(monkeypatch: pytest.MonkeyPatch
         finally:
             goes_on.set()
 
-    run(test)
+    await run(test)
 
 
-def test_an_unauthenticated_client_that_disconnects_does_not_keep_new_keys_from_others() -> None:
+async def test_an_unauthenticated_client_that_disconnects_does_not_keep_new_keys_from_others() -> None:
     async def test(server: Server, keys: KeySet) -> None:
         server.hangs_until = threading.Event()
         unauthenticated = asyncio.ensure_future(log_in(PROVIDER.token(header={"kid": "invented"}), keys))
@@ -228,7 +225,7 @@ def test_an_unauthenticated_client_that_disconnects_does_not_keep_new_keys_from_
         server.hangs_until.set()
         assert await log_in(PROVIDER.token(), keys) is not None
 
-    run(test)
+    await run(test)
 
 
 @pytest.mark.parametrize("response", [b"", b"[]", b'{"keys": 5}', b'{"keys": [5, {}]}', b"[" * 100_000])
@@ -252,7 +249,7 @@ def test_the_token_need_not_be_the_first_pair() -> None:
     assert login(auth + auth) is None
 
 
-def test_a_broker_without_keys_reports_it_until_it_has_some() -> None:
+async def test_a_broker_without_keys_reports_it_until_it_has_some() -> None:
     async def test(server: Server, keys: KeySet) -> None:
         server.is_down = True
         (finding,) = await check_token_keys([keys, keys_of(PROVIDER)])
@@ -265,7 +262,7 @@ def test_a_broker_without_keys_reports_it_until_it_has_some() -> None:
         assert await check_token_keys([keys]) == []
         assert server.reads == 2
 
-    run(test)
+    await run(test)
 
 
 def test_the_report_has_no_secret_of_the_address() -> None:

@@ -733,26 +733,23 @@ def check_after(change: str, disk: CleanedDisk, whole: list[Record], bases: list
         disk = disk.restarted()
 
 
-def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_intact() -> None:
+async def test_a_stop_during_a_cleaning_waits_for_the_thread_and_leaves_the_log_intact() -> None:
     disk = filled()
     disk.flush()
     expected = table(disk.log)
 
-    async def main() -> None:
-        disk.disk.sync_gate.clear()
-        disk.disk.sync_began.clear()
-        cleaner = disk.manager.cleaner
-        cleaner._task = asyncio.create_task(cleaner.clean_filthiest())  # type: ignore[assignment]
-        assert await asyncio.to_thread(disk.disk.sync_began.wait, 10)
-        stop = asyncio.create_task(cleaner.stop())
-        await asyncio.sleep(0)
-        assert not stop.done()
-        disk.disk.sync_gate.set()
-        await stop
-
-    asyncio.run(main())
+    disk.disk.sync_gate.clear()
+    disk.disk.sync_began.clear()
+    cleaner = disk.manager.cleaner
+    cleaner._task = asyncio.create_task(cleaner.clean_filthiest())  # type: ignore[assignment]
+    assert await asyncio.to_thread(disk.disk.sync_began.wait, 10)
+    stop = asyncio.create_task(cleaner.stop())
+    await asyncio.sleep(0)
+    assert not stop.done()
+    disk.disk.sync_gate.set()
+    await stop
     assert table(disk.log) == expected
-    again = disk.restarted(clean=True)
+    again = await asyncio.to_thread(disk.restarted, clean=True)
     assert again.manager.was_clean
     assert table(again.log) == expected
     check_invariants(again.log)

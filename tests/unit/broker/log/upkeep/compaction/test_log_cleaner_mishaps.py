@@ -87,7 +87,7 @@ def test_a_tombstone_that_the_map_had_no_space_for_stays_for_its_own_time() -> N
 
 
 @pytest.mark.parametrize("mishap", ["disk", "codec"])
-def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
+async def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
     mishap: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk = CleanedDisk()
@@ -108,19 +108,16 @@ def test_a_log_that_cannot_be_cleaned_does_not_keep_the_others_dirty(
         return opened(name, **options)
 
     monkeypatch.setattr(disk.disk, "open", refuse)
-    assert min(run_in_line(disk.manager.cleaner._ranking()))[-1] == KEY
+    assert min(await disk.manager.cleaner._ranking())[-1] == KEY
 
-    async def main() -> None:
-        disk.manager.cleaner._config = replace(disk.manager.cleaner._config, backoff_ms=1)
-        disk.manager.cleaner.start()
-        try:
-            async with asyncio.timeout(5):
-                while not other.compaction.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
-                    await asyncio.sleep(0.002)
-        finally:
-            await disk.manager.cleaner.stop()
-
-    asyncio.run(main())
+    disk.manager.cleaner._config = replace(disk.manager.cleaner._config, backoff_ms=1)
+    disk.manager.cleaner.start()
+    try:
+        async with asyncio.timeout(5):
+            while not other.compaction.cleaned_to:  # noqa: ASYNC110 - there is no event to wait for
+                await asyncio.sleep(0.002)
+    finally:
+        await disk.manager.cleaner.stop()
     assert disk.log.compaction.cleaned_to == 0
     assert (disk.log.compaction.uncleanable is None) == (mishap == "disk")
 
@@ -233,7 +230,7 @@ def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
     assert not [name for name in disk.disk.files if name.endswith((".cleaned", ".swap"))]
 
 
-def test_a_cleaning_ends_when_the_topic_is_no_longer_compacted() -> None:
+async def test_a_cleaning_ends_when_the_topic_is_no_longer_compacted() -> None:
     """A user who set cleanup.policy=compact by mistake can undo it in time."""
     disk = CleanedDisk()
     fill(disk.log)
@@ -241,16 +238,13 @@ def test_a_cleaning_ends_when_the_topic_is_no_longer_compacted() -> None:
     disk.flush()
     before = records(disk.log)
 
-    async def main() -> None:
-        disk.disk.sync_gate.clear()
-        disk.disk.sync_began.clear()
-        cleaning = asyncio.create_task(disk.manager.cleaner.clean_filthiest())
-        assert await asyncio.to_thread(disk.disk.sync_began.wait, 10)  # the first segment is cleaned, but not in place
-        disk.log.update_config(replace(COMPACTED, compacted=False))
-        disk.disk.sync_gate.set()
-        assert not await cleaning
-
-    asyncio.run(main())
+    disk.disk.sync_gate.clear()
+    disk.disk.sync_began.clear()
+    cleaning = asyncio.create_task(disk.manager.cleaner.clean_filthiest())
+    assert await asyncio.to_thread(disk.disk.sync_began.wait, 10)  # the first segment is cleaned, but not in place
+    disk.log.update_config(replace(COMPACTED, compacted=False))
+    disk.disk.sync_gate.set()
+    assert not await cleaning
     assert records(disk.log) == before
     assert disk.log.compaction.cleaned_to == 0
     assert not [name for name in disk.disk.files if name.endswith((".cleaned", ".swap"))]
