@@ -23,6 +23,8 @@ def cluster() -> Iterator[LocalCluster]:
 def test_clients_work_and_servers_ask_for_wsl(cluster: LocalCluster, tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(IMITATION), "WSL_BOOTSTRAP_SERVERS": cluster.bootstrap_servers}
     options = ["-q", "-c", os.devnull, "--noconftest", "-p", "no:cacheprovider", "-p", "klamm.testing.pytest_plugin"]
+    # Otherwise pytest deletes the folders of earlier runs at its end, with functions that the imitation hides.
+    options.append(f"--basetemp={tmp_path / 'temp'}")
     done = subprocess.run(
         [sys.executable, "-P", "-m", "pytest", *options, IMITATION / "clients.py"],
         cwd=tmp_path,
