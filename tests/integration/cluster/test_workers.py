@@ -175,6 +175,7 @@ def replicas_of(nodes: Nodes, topic: str) -> list[tuple[int, ...]]:
 
 def test_a_kafka_client_reads_and_writes_in_transactions_at_all_workers(nodes: Nodes) -> None:
     settings = {"bootstrap.servers": nodes.address(1, "KAFKA")}
+    nodes.wait_until_ready()  # a broker that is fenced at this moment would lead nothing
     with Admin(bootstrap_servers=nodes.servers) as admin:
         admin.create_topics([NewTopic("wide", PARTITIONS)])
         assert {each.broker_id: each.worker_of for each in admin.describe_cluster().brokers} == {
@@ -201,6 +202,7 @@ def test_a_kafka_client_reads_and_writes_in_transactions_at_all_workers(nodes: N
 
 
 def test_a_share_group_takes_jobs_from_all_workers(nodes: Nodes) -> None:
+    nodes.wait_until_ready()
     with Admin(bootstrap_servers=nodes.servers) as admin:
         admin.create_topics([NewTopic("jobs", PARTITIONS)])
     assert {replicas[0] for replicas in replicas_of(nodes, "jobs")} >= {1001, 1002, 1003}
