@@ -100,9 +100,10 @@ def test_a_producer_with_short_timeouts_writes(cluster: LocalCluster, tmp_path: 
     pytest.importorskip("confluent_kafka")
     with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
         admin.create_topics([NewTopic("impatient", 1, 1)])
-    replaced = {KAFKA_SERVERS: cluster.kafka_bootstrap_servers, "orders": "impatient"}
-    run_python(sample("client-timeouts", replaced), tmp_path)
-    assert "lamp" in run("klamm consume impatient --from-beginning --max-messages 1", cluster)
+        replaced = {KAFKA_SERVERS: cluster.kafka_bootstrap_servers, "orders": "impatient"}
+        run_python(sample("client-timeouts", replaced), tmp_path)
+        assert "lamp" in run("klamm consume impatient --from-beginning --max-messages 1", cluster)
+        admin.delete_topics(["impatient"])  # the other tests expect no partition with a single replica
 
 
 def test_settings_change_while_the_cluster_runs(cluster: LocalCluster) -> None:
