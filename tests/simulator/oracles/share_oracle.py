@@ -90,6 +90,7 @@ class ShareOracle:
         self.applied: list[tuple[Delivery, AcknowledgeType]] = []  # by the acknowledgement that a leader got last
         self.delivery_count = 0
         self._resetting: set[int] = set()
+        self._before_reset: set[tuple[int, int]] = set()  # the keys of `_epochs` that a reset ends
         self._has_seen_reset = False
         self._running: dict[tuple[ShareContext, int, int, str], RunningJob] = {}  # with partition, offset and member
         self._readable_ends: defaultdict[int, int] = defaultdict(int)  # the highest so far, by partition
@@ -104,12 +105,23 @@ class ShareOracle:
     def resets(self, number: int) -> None:
         """An operator's request to set the start offset is under way, so records may come again."""
         self._resetting.add(number)
+        self._before_reset.update(key for key in self._epochs if key[0] == number)
 
     def was_reset(self, number: int) -> None:
         """It has succeeded."""
         self._resetting.discard(number)
         self._has_seen_reset = True
         self.jobs = {name: job for name, job in self.jobs.items() if name[0] != number}
+
+    def _job(self, name: tuple[int, int, bytes | None], state_epoch: int) -> Job:
+        """Returns the account that a delivery belongs to."""
+        number = name[0]
+        if number in self._resetting:
+            return Job(name)
+        job = self.jobs.setdefault(name, Job(name))
+        # A leader that has not heard of a reset delivers from the old state until its lease ends. It can store nothing,
+        # so this is no attempt of the new state, and cannot finish the job. Rule S2 still applies.
+        return Job(name, final_by=job.final_by) if (number, state_epoch) in self._before_reset else job
 
     # --- deliveries ------------------------------------------------------------------------------------------
 
@@ -123,8 +135,7 @@ class ShareOracle:
             self._report("S8", f"{member_id} got records of partition {number}, which is not in its session")
         for first_offset, last_offset, count in acquisition.ranges:
             for offset in range(first_offset, last_offset + 1):
-                name = number, offset, values.get(offset)
-                job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
+                job = self._job((number, offset, values.get(offset)), led.state.state_epoch)
                 self._check(job, deliveries.get(offset), member_id, count)
                 self._check_not_running(job, led, count)
                 job.last_member_id = member_id
@@ -190,8 +201,7 @@ class ShareOracle:
             if value not in (None, running.value):
                 self._report("S10", f"{member_id} works on {running.value!r}, and got the lock of {value!r}")
             value = running.value
-        name = number, claim.offset, value
-        job = Job(name) if number in self._resetting else self.jobs.setdefault(name, Job(name))
+        job = self._job((number, claim.offset, value), led.state.state_epoch)
         deliveries = self._epochs[number, led.state.state_epoch]
         count = core._records.between(claim.offset, claim.offset)[0].status.delivery_count
         self._check_grant(job, led, member_id, count)
