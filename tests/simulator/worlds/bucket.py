@@ -515,6 +515,15 @@ class BucketWorld:
             or max(it.bucket.record.end_offset, it.start_offset) != it.log.log_end_offset
         ]
 
+    def _not_uploaded_with_advice(self) -> list[str]:
+        """A recovery may forget that "plain" was made tiered. The operator then does what the status says."""
+        advice = "plain was tiered before the recovery; set remote.storage.enable=true"
+        is_set = self.oracle.image.topic_overrides("plain").get("remote.storage.enable") == "true"
+        if self.recovers and not is_set and advice in self.problems().get(ProblemKind.UPLOADS_BEHIND, ""):
+            change = self.configure("plain", {"remote.storage.enable": "true"})
+            self.tasks.append(self._operator.run(asyncio.create_task, change))
+        return self._not_uploaded()
+
     async def finish(self) -> None:
         bucket, oracle = self.bucket, self.oracle
         if not oracle.damaged and (problem := self.problems().get(ProblemKind.BUCKET_DAMAGED)):
@@ -522,7 +531,7 @@ class BucketWorld:
         self.world.transcript.note("heal the bucket")
         bucket.is_down, bucket.late = False, 0
         bucket.objects |= oracle.damaged
-        await self.until(self._not_uploaded, "B11", "these are not uploaded")
+        await self.until(self._not_uploaded_with_advice, "B11", "these are not uploaded")
         self.tasks.append(self.as_client(self.read_all(self.random.choice(("tiered", "tiered", "plain")))))
         await self.until(lambda: not self.tasks[-1].done(), "B8", "a reader does not reach the end", 100)
         bucket.heal()
