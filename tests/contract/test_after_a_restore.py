@@ -55,6 +55,7 @@ class Reader:
 
     def start(self) -> None:
         with self._output.open("a") as output, self._errors.open("a") as errors:
+            print(file=output, flush=True)  # Java may have been killed between a value and its line break
             self.process = subprocess.Popen(self._command, stdout=output, stderr=errors)
 
     def close(self) -> None:
