@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from klamm import __version__
 from klamm.base.build_info import BUILD, VERSION_LINE
+from klamm.compiled import is_compiled
 from klamm.node.process.node_main import argument_parser, run_process
 
 pytestmark = pytest.mark.job("slow")
@@ -36,7 +37,9 @@ sys.exit(run_process("broker", given, lambda path: config, run))
 
 
 def _run(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([sys.executable, "-c", NODE, *arguments], capture_output=True, text=True, check=True)
+    """Runs the node with the build of this process, which is the source even in a clone that has been compiled."""
+    program = NODE if is_compiled() else f"from klamm.compiled import use_source; use_source()\n{NODE}"
+    return subprocess.run([sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True)
 
 
 def test_ready_line_and_log_tell_the_version(tmp_path: Path) -> None:
