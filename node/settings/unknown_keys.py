@@ -107,7 +107,7 @@ def _report_unknown(
         is_secure_listener = meant == "listeners" and (
             re.search("SSL|SASL", properties[name]) or any(map(is_of_security, properties))
         )
-        if meant is not None and not properties.get(meant) and (is_secure_listener or _protects(meant, definition)):
+        if meant and not properties.get(meant) and (is_secure_listener or _protects(meant, properties, definition)):
             errors.add(f"unknown key {name!r} protects nothing; did you mean {meant!r}?")
         else:
             harmless.append(name)
@@ -118,8 +118,10 @@ def _report_unknown(
         warn(text, properties, errors)
 
 
-def _protects(name: str, definition: ConfigDefinition) -> bool:
+def _protects(name: str, properties: Mapping[str, str], definition: ConfigDefinition) -> bool:
     """Returns True for a security setting that would have made a difference to this node."""
+    if name.startswith("sasl.") and not any("SASL_" in value.upper() for value in properties.values()):
+        return False  # no listener has a protocol with logins
     is_read = name in definition.keys or not isinstance(unsupported(name), Ignored)
     return is_read and is_of_security(name)
 

@@ -110,9 +110,7 @@ def test_a_setting_of_the_other_role_has_no_effect(role: Role, line: str) -> Non
 @pytest.mark.parametrize(
     ("written", "meant"),
     [
-        ("sasl.enabled.mechanism", "sasl.enabled.mechanisms"),
         ("listener.security.protocol", "listener.security.protocol.map"),
-        ("ssl.enabled.mechanisms", "sasl.enabled.mechanisms"),
         ("listeners.security.protocol.map", "listener.security.protocol.map"),
         ("node.sockets.dir", "node.socket.dir"),
     ],
@@ -143,6 +141,15 @@ def test_a_typo_that_would_leave_the_node_open_stops_its_start(role: Role, writt
     line = f"unknown key {written!r} would leave this node open; did you mean {meant!r}?"
     assert refusal(f"{written}=a", role) == line
     assert line in refusal(f"{written}=a\n{meant}=", role)
+
+
+@pytest.mark.parametrize("written", ["sasl.enabled.mechanism", "ssl.enabled.mechanisms"])
+def test_a_near_miss_of_a_setting_of_sasl_stops_only_a_node_that_uses_sasl(written: str) -> None:
+    """A compose file of kafka-ui has the second key, and no listener with logins."""
+    line = f"unknown key {written!r} protects nothing; did you mean 'sasl.enabled.mechanisms'?"
+    assert line in refusal(f"{written}=PLAIN\nlistener.security.protocol.map=KAFKA:SASL_PLAINTEXT")
+    (remark,) = remarks(f"{written}=PLAIN")
+    assert remark.endswith(f"have no effect: {written} (did you mean 'sasl.enabled.mechanisms'?)")
 
 
 def test_a_near_miss_of_a_listeners_security_setting_stops_the_start() -> None:
