@@ -2,7 +2,7 @@
 
     a setting of Kafka that Klamm lacks      ignored or refused, as `unsupported.py` says
     a setting of the other role              ignored: people give the same file to brokers and controllers
-    nearly the name of a security setting    refused, unless the file also has that setting
+    nearly the name of a security setting    refused, unless the file has that setting, or it would have no effect
     anything else                            ignored, as by Kafka, with the nearest name
 
 With `config.strict.enable`, all but the first kind are refused.
