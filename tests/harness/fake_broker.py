@@ -8,6 +8,7 @@ import asyncio
 import uuid
 from collections import deque
 from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -18,6 +19,7 @@ from harness.fake_transactions import FakeTransactionCalls, FakeTransactions
 from klamm.broker.replication.large_responses import LargeResponses
 from klamm.broker.rpc.client_memory import GrpcMemory
 from klamm.broker.rpc.memory_guard import MemoryGuard
+from klamm.deploy.machine.ports import PortReservation
 from klamm.node.process.system_clock import SystemClock
 from klamm.proto import broker_pb2 as pb
 from klamm.proto import broker_pb2_grpc, command_pb2, controller_pb2
@@ -195,6 +197,7 @@ class FakeCluster:
         self._created: dict[bytes, pb.CreateTopicsResponse] = {}  # by request id, as the controllers remember them
         self.groups = FakeGroups()
         self.transactions = FakeTransactions(self)
+        self.ports = ExitStack()  # if a killed broker lost its port, that of another test could answer in its place
         self._ticking: asyncio.Task[None] | None = None
 
     async def start(self) -> FakeCluster:
@@ -209,6 +212,7 @@ class FakeCluster:
             await asyncio.gather(self._ticking, return_exceptions=True)
         for broker in self.brokers:
             await broker.stop()
+        self.ports.close()
 
     async def __aenter__(self) -> FakeCluster:
         return await self.start()
@@ -288,7 +292,8 @@ class FakeBroker(FakeGroupCalls, FakeTransactionCalls, broker_pb2_grpc.BrokerSer
     async def start(self) -> None:
         self._server = broker_server(MemoryGuard(GrpcMemory(LargeResponses(SystemClock()))))
         broker_pb2_grpc.add_BrokerServicer_to_server(self, self._server)
-        self.port = self._server.add_insecure_port(f"127.0.0.1:{self.port}")
+        self.port = self.port or self.cluster.ports.enter_context(closing(PortReservation())).port
+        self._server.add_insecure_port(f"127.0.0.1:{self.port}")
         await self._server.start()
         self.alive = True
 

@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import ExitStack, closing
 from typing import Any
 
 import grpc
 import grpc.aio
 from klamm.cluster.image import MetadataImage
 from klamm.cluster.records import cluster_record
+from klamm.deploy.machine.ports import PortReservation
 from klamm.proto.command_pb2 import Command, CommandResponse, RegisterBrokerResult
 from klamm.proto.controller_pb2 import (
     BrokerHeartbeat,
@@ -48,6 +50,7 @@ class FakeQuorum:
         self.snapshot_below = 0  # followers that start below this offset get a snapshot
         self.batches: Callable[[int], Sequence[MetadataBatch]] | None = None
         self.changed = asyncio.Event()
+        self.ports = ExitStack()  # if a killed node lost its port, that of another test could answer in its place
 
     async def __aenter__(self) -> FakeQuorum:
         for node in self.nodes:
@@ -57,6 +60,7 @@ class FakeQuorum:
     async def __aexit__(self, *_: object) -> None:
         for node in self.nodes:
             await node.kill()
+        self.ports.close()
 
     @property
     def addresses(self) -> list[tuple[str, int]]:
@@ -119,7 +123,8 @@ class FakeController(ControllerServicer):
 
     async def start(self) -> None:
         self._server = grpc.aio.server(options=(("grpc.so_reuseport", 0),))
-        self.port = self._server.add_insecure_port(f"127.0.0.1:{self.port}")
+        self.port = self.port or self.quorum.ports.enter_context(closing(PortReservation())).port
+        self._server.add_insecure_port(f"127.0.0.1:{self.port}")
         add_ControllerServicer_to_server(self, self._server)
         await self._server.start()
 
