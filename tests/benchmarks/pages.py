@@ -83,6 +83,8 @@ TABLES: Final = {
     "everyday": Table(
         (
             *(Line(key, everyday.COST, BY_KEY[key].title) for key in ("commits", "transactions", "monitoring")),
+            Line("small-records", "compression none", "take a small record in a batch"),
+            Line("small-records", "compression lz4", "take a small record in a batch with lz4"),
             Line("jobs", "throughput", BY_KEY["jobs"].title),
             Line("compaction", "a write at rest", "write one record"),
             Line("compaction", "a write beside it", "write one record beside a compaction"),
@@ -92,7 +94,11 @@ TABLES: Final = {
         _KAFKA,
     ),
     "tail": Table(
-        [Line(row.key, figure, f"{figure} when {row.title}") for row in TAIL for figure in tail_latency.PERCENTILES],
+        [
+            Line(row.key, figure, f"{figure} when {row.title}")
+            for row in TAIL
+            for figure in (*tail_latency.PERCENTILES, tail_latency.USUAL_PEAK)
+        ],
         _KLAMM,
         _KAFKA,
     ),

@@ -38,6 +38,7 @@ COMPARISON: Final = (
 EVERYDAY: Final = (
     Row("commits", "commit 12 partitions", everyday.commits, 1),
     Row("transactions", "a transaction of two records and an offset", everyday.small_transactions, 1),
+    Row("small-records", "processor time of a small record in a batch", everyday.small_records, 1),
     Row("jobs", "take a backlog of jobs in a share group", queues.share_group, 1),
     Row("compaction", "write beside a compaction", everyday.compaction, 1),
     # This comes last, because the brokers are busy for a while when its topic is deleted.
@@ -55,6 +56,7 @@ SDK: Final = (
     _klamm_only("script", "a script that sends one record", ordinary.script, 3),
     _klamm_only("bulk", "send without waiting", ordinary.bulk, 3),
     _klamm_only("backlog", "read a backlog", ordinary.backlog, 3),
+    _klamm_only("queue-worker", "a worker that accepts a backlog of jobs", ordinary.worker, 3),
 )
 SIZES: Final = (
     _klamm_only("workers", "a broker with one worker and with two", scaling.workers, 0),
@@ -75,7 +77,6 @@ PAGE: Final = (
 COSTS: Final = (
     Row("request-cost", "processor time of a one-record request", costs.request_cost, 1, alone=True),
     Row("producer-cost", "processor time for Kafka's producer tool", throughput.producer_cost, 3, alone=True),
-    Row("small-records", "processor time of a small record in a batch", everyday.small_records, 1),
     _klamm_only("one-send", "processor time of one confirmed send", costs.one_send, 1, alone=True),
     _klamm_only("trip", "what a cluster of its own costs a test", costs.trip, 0),
 )
@@ -87,12 +88,12 @@ ROWS: Final = (
     *PAGE,
     *COSTS,
     *PAUSES,
-    _klamm_only("queue-worker", "a worker that accepts a backlog of jobs", ordinary.worker, 3),
     _klamm_only("cliffs", "unusual sizes, and how long other clients wait", cliffs.cliffs, 0),
     Row("network", "clients during faults of the network", network.faults, 0),
 )
 BY_KEY: Final = {row.key: row for row in ROWS}
 SETS: Final = {
+    "costs": ("small-records", *(row.key for row in COSTS)),
     "quick": ("start", "memory", "large-batches", "latency", "send-and-wait", "bulk"),
     **{
         name: tuple(row.key for row in rows)
@@ -103,7 +104,6 @@ SETS: Final = {
             "tail": TAIL,
             "sdk": SDK,
             "sizes": SIZES,
-            "costs": COSTS,
             "pauses": PAUSES,
         }.items()
     },
