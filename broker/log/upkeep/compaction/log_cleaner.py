@@ -358,7 +358,7 @@ class LogCleaner:
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
             log.compaction.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
             lacked_room = None
-            passed_below = None if self._config.tombstone_hold_ms and not log.disk.is_full else NO_LIMIT
+            passed_below = None if self._config.tombstone_hold_ms else NO_LIMIT
             for group in (
                 [[segment] for _, segment in wanted] if log.disk.is_full else group_segments(wanted, log.config)
             ):

@@ -91,7 +91,10 @@ def test_tombstones_may_be_kept_for_ever() -> None:
 
 
 @pytest.mark.rules("41")
-def test_a_group_in_the_middle_of_a_batch_is_reported_as_holding_its_tombstones() -> None:
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_group_in_the_middle_of_a_batch_holds_its_tombstones_also_on_a_full_disk(
+    is_full: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def passed_below(_key: TopicIdPartition, _hold_ms: int) -> int:
         return 1
 
@@ -103,7 +106,9 @@ def test_a_group_in_the_middle_of_a_batch_is_reported_as_holding_its_tombstones(
         disk.clock.advance(disk.config.delete_retention_ms)
         for index in range(30):
             append_keyed(disk.log, (b"filler", b"%d" % index * 20))
-        assert disk.clean()
+        with monkeypatch.context() as patches:
+            patches.setattr(type(disk.log.disk), "is_full", is_full)
+            assert disk.clean()
     assert [record.key for record in records(disk.log) if record.value is None] == [b"bob"]
     assert events[-1] == LogCompacted(withheld_below=2)
 
