@@ -252,7 +252,8 @@ _NOTICES: Final = {
     ProblemKind.COMPACTION_WAITS: Urgency(
         INFO,
         "internals/durability.md#compaction-waits-for-every-replica",
-        "Start the broker that it names or move its replica, or delete the group that it names if that is unused.",
+        "Start the broker that it names or move its replica. For a group that has left, "
+        "run `klamm groups delete-offsets`.",
     ),
     ProblemKind.DEAD_LETTERS_WAIT: Urgency(
         WARNING, "use/queues.md#see-what-is-waiting", "Remove the cause that it names, such as a missing permission."

@@ -120,6 +120,7 @@ class SharePartitionRequest(_message.Message):
     TIMESTAMP_FIELD_NUMBER: _builtins.int
     READ_COMMITTED_FIELD_NUMBER: _builtins.int
     BASE_SEQUENCE_FIELD_NUMBER: _builtins.int
+    RECENT_OFFSET_FIELD_NUMBER: _builtins.int
     topic_id: _builtins.bytes
     partition: _builtins.int
     leader_epoch: _builtins.int
@@ -133,6 +134,8 @@ class SharePartitionRequest(_message.Message):
     read_committed: _builtins.bool
     base_sequence: _builtins.int
     """if not 0, the snapshot has only the changes since the write with this sequence"""
+    recent_offset: _builtins.int
+    """in SLOWEST, all records below it are older than `timestamp`"""
     def __init__(
         self,
         *,
@@ -145,10 +148,11 @@ class SharePartitionRequest(_message.Message):
         timestamp: _builtins.int = ...,
         read_committed: _builtins.bool = ...,
         base_sequence: _builtins.int = ...,
+        recent_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_sequence", b"base_sequence", "leader_epoch", b"leader_epoch", "partition", b"partition", "read_committed", b"read_committed", "sequence", b"sequence", "snapshot", b"snapshot", "state_epoch", b"state_epoch", "timestamp", b"timestamp", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_sequence", b"base_sequence", "leader_epoch", b"leader_epoch", "partition", b"partition", "read_committed", b"read_committed", "recent_offset", b"recent_offset", "sequence", b"sequence", "snapshot", b"snapshot", "state_epoch", b"state_epoch", "timestamp", b"timestamp", "topic_id", b"topic_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -198,12 +202,15 @@ class SharePartitionResponse(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     STARTS_FIELD_NUMBER: _builtins.int
     GROUP_ID_FIELD_NUMBER: _builtins.int
+    IS_SHARE_GROUP_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     state_epoch: _builtins.int
     snapshot: _builtins.bytes
     start_offset: _builtins.int
     leader_epoch: _builtins.int
     group_id: _builtins.str
+    is_share_group: _builtins.bool
+    """of group_id"""
     @_builtins.property
     def progress(self) -> _share_offsets_pb2.ShareProgress: ...
     @_builtins.property
@@ -221,10 +228,11 @@ class SharePartitionResponse(_message.Message):
         leader_epoch: _builtins.int = ...,
         starts: _abc.Iterable[_builtins.bytes] | None = ...,
         group_id: _builtins.str | None = ...,
+        is_share_group: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "group_id", b"group_id", "progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "error_code", b"error_code", "group_id", b"group_id", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "error_code", b"error_code", "group_id", b"group_id", "is_share_group", b"is_share_group", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_id: _TypeAlias = _typing.Literal["group_id"]  # noqa: Y015
     _WhichOneofArgType__group_id: _TypeAlias = _typing.Literal["_group_id", b"_group_id"]  # noqa: Y015

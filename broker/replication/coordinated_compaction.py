@@ -55,6 +55,7 @@ class SlowestGroup(NamedTuple):
 
     offset: int
     group_id: str
+    is_share_group: bool = False
 
 
 class CompactionHost(Protocol):
@@ -243,7 +244,12 @@ class CoordinatedCompaction:
             self._kept_below = 0
             problems.clear(ProblemKind.COMPACTION_WAITS, topic, number)
             return
-        message = _HELD.format(group=group.group_id[:100], command=klamm_command("groups delete", group.group_id))
+        delete_offsets = klamm_command("groups delete-offsets", group.group_id, options=["--topic", topic])
+        message = _HELD.format(
+            group=group.group_id[:100],
+            delete_offsets="Admin.delete_share_group_offsets" if group.is_share_group else delete_offsets,
+            delete=klamm_command("groups delete", group.group_id),
+        )
         kind = ProblemKind.COMPACTION_WAITS
         problems.report(kind, message, topic, number, group_id=group.group_id, first_offset=group.offset)
 
@@ -368,8 +374,8 @@ _WAITS: Final = (
     "another broker."
 )
 _HELD: Final = (
-    "Compaction keeps tombstones whose time is over, because the group {group!r} has not read them. If nobody uses "
-    "that group any more, delete it with `{command}`."
+    "Compaction keeps tombstones whose time is over, because the group {group!r} has not read them. If it no longer "
+    "reads this topic, delete its offsets with `{delete_offsets}`. If nobody uses it, delete it with `{delete}`."
 )
 _OUTDATED: Final = (
     "Its log may have records whose tombstones or transaction markers its leader no longer has. It sets the log aside "

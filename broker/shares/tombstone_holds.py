@@ -11,9 +11,12 @@ from typing import Final
 from ...base.clock import Clock
 from ...cluster.image import MetadataImage
 from ...cluster.topic_names import is_internal_topic
+from ...proto.errors import KafkaError
 from ...proto.identifiers import TopicIdPartition
 from ...proto.share_state_pb2 import ShareStateRequest
+from ..log.partition_log import PartitionLog
 from ..log.storage.compaction_progress import NO_LIMIT
+from ..log.views.timestamps import offset_for_timestamp
 from ..replication.coordinated_compaction import SlowestGroup
 from ..replication.partitions import Partitions
 from .state_requests import AskBroker, ask_coordinators, partition_request
@@ -40,12 +43,14 @@ class TombstoneHolds:
             return 0
         if is_internal_topic(partition.topic):
             return NO_LIMIT
-        asked = partition_request(key, timestamp=max(self._clock.wall_ms() - hold_ms, 0))
+        since_ms = max(self._clock.wall_ms() - hold_ms, 0)
+        asked = partition_request(key, timestamp=since_ms, recent_offset=_recent_offset(partition.log, since_ms))
         request = ShareStateRequest(kind=ShareStateRequest.SLOWEST, partitions=[asked])
         if (responses := await ask_coordinators(self._ask, self._image(), request)) is None:
             return 0
         answers = (response.partitions[0] for response in responses)
-        groups = [SlowestGroup(said.start_offset, said.group_id) for said in answers if said.HasField("group_id")]
+        named = (said for said in answers if said.HasField("group_id"))
+        groups = [SlowestGroup(said.start_offset, said.group_id, said.is_share_group) for said in named]
         slowest = min(groups, default=None)
         if partition.closed is None:
             partition.compaction.note_slowest_group(slowest)
@@ -62,3 +67,12 @@ class TombstoneHolds:
                     del self._held[key]
                 elif partition.compaction.is_held:
                     await self.passed_below(key, hold_ms)
+
+
+def _recent_offset(log: PartitionLog, since_ms: int) -> int:
+    """Returns where the first batch with a record from this time or later begins. It decodes no records."""
+    try:
+        first = offset_for_timestamp(log, since_ms, lambda header, *_: (header.max_timestamp, header.base_offset))
+    except KafkaError:  # the log reports its damage itself, and any record may be recent
+        return 0
+    return log.log_end_offset if first is None else first[1]

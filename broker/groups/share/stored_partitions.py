@@ -61,7 +61,8 @@ class StoredPartitions:
         self.group_id = group_id
         self.partitions: dict[TopicIdPartition, StoredPartition] = {}
         self.end_offset = 0  # of the last batch that changed them in this coordinator's epoch
-        self.changed_ms = 0  # the wall clock's time of the last change; for tombstones, it counts as the last commit
+        # The wall clock's time of the last change in each topic. For tombstones, it counts as the last commit.
+        self.changed_ms: dict[TopicId, int] = {}
         self._topic_ids: frozenset[TopicId] | None = None
 
     def topic_ids(self) -> frozenset[TopicId]:
@@ -73,15 +74,17 @@ class StoredPartitions:
     def apply(self, changes: Changes, now_ms: int, end_offset: int) -> None:
         """Applies changes whose records are in the log."""
         self.end_offset = end_offset
-        self.changed_ms = now_ms
         for partition, stored in changes.items():
             count = len(self.partitions)
             if stored is None:
                 self.partitions.pop(partition, None)
             else:
                 self.partitions[partition] = stored
+                self.changed_ms[partition.topic_id] = now_ms
             if len(self.partitions) != count:
                 self._topic_ids = None
+        if None in changes.values():
+            self.changed_ms = {key: time_ms for key, time_ms in self.changed_ms.items() if key in self.topic_ids()}
 
     def records(self, partition: TopicIdPartition, new: StoredPartition | None) -> list[StateRecord]:
         """Returns the record of a change, and then the tombstones of the updates that it replaces."""
@@ -253,10 +256,13 @@ class StoredReplay:
         """Returns the attribute `stored` of one group, from its keys."""
         stored = StoredPartitions(group_id)
         for key in keys:
-            stored.changed_ms = max(stored.changed_ms, self._written_ms[key])
             try:
                 if (name := parse_stored_key(key)) is not None:
-                    stored.partitions[name[1]] = self._with_updates(key, parse_stored_value(self._values[key]))
+                    partition = self._with_updates(key, parse_stored_value(self._values[key]))
+                    stored.partitions[name[1]] = partition
+                    last_key = update_key(key, len(partition.updates)) if partition.updates else key
+                    topic_id = name[1].topic_id
+                    stored.changed_ms[topic_id] = max(stored.changed_ms.get(topic_id, 0), self._written_ms[last_key])
             except WireError as error:
                 logger.warning("share_partition_skipped partition=%s reason=%s", self._name, error)
         return stored

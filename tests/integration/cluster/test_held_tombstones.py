@@ -1,11 +1,13 @@
 """A tombstone stays until the groups of its partition have read it."""
 
 import re
+import time
+from collections.abc import Iterator
 
 import pytest
 from harness.klamm_command import run_klamm
 from harness.waiting import WAIT_S, wait_for
-from klamm.client import Admin, NewTopic, Producer, read
+from klamm.client import Admin, Consumer, NewTopic, OffsetAndMetadata, Producer, TopicPartition, read
 from klamm.deploy.local import LocalCluster
 
 SHORT = {"cleanup.policy": "compact", "delete.retention.ms": "100", "max.compaction.lag.ms": "100"}
@@ -47,22 +49,6 @@ def test_every_replica_keeps_the_tombstones_of_a_group_until_it_has_passed_them_
             wait_for(lambda: "cache" not in status())
 
 
-def test_a_group_that_has_not_committed_for_long_holds_nothing() -> None:
-    settings = SETTINGS | {"log.cleaner.tombstone.hold.ms": 1_000}
-    with LocalCluster(1, 1, combined=True, spare=False, settings=settings) as cluster:
-        servers = {"bootstrap_servers": cluster.bootstrap_servers}
-        with Admin(**servers) as admin, Producer(**servers) as producer:
-            admin.create_topics([NewTopic("customers", 1, 1, topic_configs=SHORT)])
-            admin.alter_consumer_group_offsets("forgotten", {("customers", 0): 0})
-            producer.send("customers", None, key=b"ann").get(WAIT_S)
-
-            def is_gone() -> bool:
-                producer.send("customers", b"x", key=b"other").get(WAIT_S)
-                return all(record.key != b"ann" for record in read("customers", **servers))
-
-            wait_for(is_gone)
-
-
 def test_a_queue_holds_the_tombstones_that_it_has_not_finished_also_after_a_restart() -> None:
     with LocalCluster(1, 1, combined=True, spare=False, settings=SETTINGS) as cluster:
         servers = {"bootstrap_servers": cluster.bootstrap_servers}
@@ -91,3 +77,68 @@ def test_a_queue_holds_the_tombstones_that_it_has_not_finished_also_after_a_rest
             deleted = run_klamm("groups", "delete", "mailer", "--yes", "--bootstrap-servers", cluster.bootstrap_servers)
             assert deleted.returncode == 0, deleted.stderr
             wait_for(lambda: deleted_keys() == [])
+
+
+@pytest.fixture(scope="module")
+def short_hold() -> Iterator[dict[str, str]]:
+    settings = SETTINGS | {"log.cleaner.tombstone.hold.ms": 2_000}
+    with LocalCluster(1, 1, combined=True, spare=False, settings=settings) as cluster:
+        yield {"bootstrap_servers": cluster.bootstrap_servers}
+
+
+@pytest.mark.parametrize("kind", ["group", "queue"])
+def test_commits_for_another_topic_hold_only_new_tombstones(short_hold: dict[str, str], kind: str) -> None:
+    customers, clicks = f"customers-of-{kind}", f"clicks-of-{kind}"
+    with Admin(**short_hold) as admin, Producer(**short_hold) as producer:
+        commit = admin.alter_consumer_group_offsets if kind == "group" else admin.alter_share_group_offsets
+
+        def deleted_keys() -> list[bytes]:
+            commit(kind, {(clicks, 0): 0})
+            producer.send(customers, b"x", key=b"other").get(WAIT_S)
+            return [record.key for record in read(customers, **short_hold) if record.value is None]
+
+        def is_advised() -> bool:
+            deleted_keys()
+            advice = f"delete-offsets group --topic {customers}" if kind == "group" else "delete_share_group_offsets"
+            return any(advice in problem.message for problem in admin.describe_cluster().problems.notices)
+
+        admin.create_topics([NewTopic(customers, 1, 1, topic_configs=SHORT), NewTopic(clicks, 1, 1)])
+        commit(kind, {(customers, 0): 0})
+        producer.send(customers, None, key=b"old").get(WAIT_S)
+        # To the broker, this one stays new. The group may only be stopped, and read a topic that was quiet for long.
+        producer.send(customers, None, key=b"new", timestamp_ms=int(time.time() + 1800) * 1000).get(WAIT_S)
+        wait_for(lambda: deleted_keys() == [b"new"])
+        wait_for(is_advised)
+
+
+def test_a_group_holds_old_tombstones_while_it_subscribes_to_their_topic(short_hold: dict[str, str]) -> None:
+    with Admin(**short_hold) as admin, Producer(**short_hold) as producer:
+        admin.create_topics([NewTopic(name, 1, 1, topic_configs=SHORT) for name in ("paused", "left", "busy")])
+        admin.alter_consumer_group_offsets("service", {("paused", 0): 0, ("left", 0): 0})
+        with Consumer("paused", "busy", group_id="service", enable_auto_commit=False, **short_hold) as consumer:
+
+            def has_tombstone(topic: str) -> bool:
+                consumer.poll(0)
+                consumer.commit({TopicPartition("busy", 0): OffsetAndMetadata(0)})
+                producer.send(topic, b"x", key=b"other").get(WAIT_S)
+                return any(record.value is None for record in read(topic, **short_hold))
+
+            wait_for(lambda: consumer.poll(100) == {} and consumer.assignment())
+            for topic in ("paused", "left"):
+                producer.send(topic, None, key=b"ann").get(WAIT_S)
+            wait_for(lambda: has_tombstone("paused") and not has_tombstone("left"))
+            producer.send("left", None, key=b"bob").get(WAIT_S)  # which gives "paused" time for more compactions
+            wait_for(lambda: has_tombstone("paused") and not has_tombstone("left"))
+
+
+def test_a_group_that_has_not_committed_for_long_holds_nothing(short_hold: dict[str, str]) -> None:
+    with Admin(**short_hold) as admin, Producer(**short_hold) as producer:
+        admin.create_topics([NewTopic("customers", 1, 1, topic_configs=SHORT)])
+        admin.alter_consumer_group_offsets("forgotten", {("customers", 0): 0})
+        producer.send("customers", None, key=b"ann").get(WAIT_S)
+
+        def is_gone() -> bool:
+            producer.send("customers", b"x", key=b"other").get(WAIT_S)
+            return all(record.key != b"ann" for record in read("customers", **short_hold))
+
+        wait_for(is_gone)
