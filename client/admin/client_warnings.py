@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ...proto import broker_pb2 as pb
 from ...proto.client_warnings.catalog import ClientWarning
 from ...proto.errors import KafkaError
+from ..config import CommonConfig
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_each_broker_once
 
@@ -34,6 +35,8 @@ class ClientWarningList:
 class AsyncClientWarningAdmin:
     """A part of `AsyncAdmin`."""
 
+    _config: CommonConfig
+
     def _client(self) -> ClusterClient:
         raise NotImplementedError
 
@@ -44,7 +47,9 @@ class AsyncClientWarningAdmin:
 
         :raises ClusterAuthorizationFailedError: the user may not describe the cluster
         """
-        return joined(await ask_each_broker_once(self._client(), "ListClientWarnings", pb.ListClientWarningsRequest()))
+        request = pb.ListClientWarningsRequest()
+        timeout_ms = self._config.request_timeout_ms
+        return joined(await ask_each_broker_once(self._client(), "ListClientWarnings", request, timeout_ms))
 
 
 def joined(responses: Mapping[int, pb.ListClientWarningsResponse | KafkaError]) -> ClientWarningList:

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ...proto import broker_pb2 as pb
 from ...proto.errors import KafkaError
+from ..config import CommonConfig
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_each_broker_once
 
@@ -39,6 +40,8 @@ class ConnectionList(NamedTuple):
 class AsyncConnectionAdmin:
     """A part of `AsyncAdmin`."""
 
+    _config: CommonConfig
+
     def _client(self) -> ClusterClient:
         raise NotImplementedError
 
@@ -49,7 +52,8 @@ class AsyncConnectionAdmin:
         :raises ClusterAuthorizationFailedError: the user may not describe the cluster
         """
         request = pb.ListConnectionsRequest(client_id_part=client_id_part)
-        return joined(await ask_each_broker_once(self._client(), "ListConnections", request))
+        timeout_ms = self._config.request_timeout_ms
+        return joined(await ask_each_broker_once(self._client(), "ListConnections", request, timeout_ms))
 
 
 def joined(responses: Mapping[int, pb.ListConnectionsResponse | KafkaError]) -> ConnectionList:

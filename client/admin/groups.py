@@ -24,6 +24,7 @@ from ...proto.errors import (
     GroupIdNotFoundError,
     KafkaError,
     KafkaTimeoutError,
+    NodeNotReadyError,
     NonEmptyGroupError,
     error_for,
 )
@@ -325,14 +326,14 @@ class AsyncGroupAdmin:
         wanted = {TopicPartition(*partition): timestamp for partition, timestamp in partitions.items()}
         offsets: dict[TopicPartition, OffsetAndTimestamp | None] = {}
         if wanted:
-            await cluster.refresh({partition.topic for partition in wanted})
             timeout_ms = self._config.request_timeout_ms if within_ms is None else within_ms
             try:
+                remaining_ms = await cluster.refresh_within(timeout_ms, {partition.topic for partition in wanted})
                 await look_up_offsets(
-                    cluster, wanted, isolation_level=0, timeout_ms=timeout_ms, on_found=offsets.__setitem__
+                    cluster, wanted, isolation_level=0, timeout_ms=remaining_ms, on_found=offsets.__setitem__
                 )
-            except KafkaTimeoutError:
-                if within_ms is None:
+            except (KafkaTimeoutError, NodeNotReadyError) as error:
+                if within_ms is None or not error.retriable:
                     raise
         return offsets
 

@@ -10,7 +10,14 @@ from ...proto.broker_pb2 import (
     DeleteRecordsResponse,
     PartitionListOffsetsResponse,
 )
-from ...proto.errors import ErrorCode, KafkaError, KafkaTimeoutError, MessageSizeTooLargeError, error_for
+from ...proto.errors import (
+    ErrorCode,
+    KafkaError,
+    KafkaTimeoutError,
+    MessageSizeTooLargeError,
+    NodeNotReadyError,
+    error_for,
+)
 from ...proto.identifiers import RECORD_BATCH_BYTES_MAX, USUAL_BATCH_BYTES_MAX, TopicId, TopicPartition
 from ..config import CommonConfig
 from ..consume.offset_lookup import ask_for_offsets
@@ -67,11 +74,12 @@ class AsyncRecordAdmin:
                 )
 
         if wanted:
-            await cluster.refresh({partition.topic for partition in wanted})
+            topics = {partition.topic for partition in wanted}
             try:
-                await ask_for_offsets(cluster, wanted, 0, within_ms or self._config.request_timeout_ms, take)
-            except KafkaTimeoutError:
-                if within_ms is None:
+                timeout_ms = await cluster.refresh_within(within_ms or self._config.request_timeout_ms, topics)
+                await ask_for_offsets(cluster, wanted, 0, timeout_ms, take)
+            except (KafkaTimeoutError, NodeNotReadyError) as error:
+                if within_ms is None or not error.retriable:
                     raise
         return by_partition
 
@@ -96,7 +104,8 @@ class AsyncRecordAdmin:
         backoff = client_backoff(cluster.random)
         starts: dict[TopicPartition, int] = {}
         while pending:
-            await cluster.refresh({partition.topic for partition in pending})
+            topics = {partition.topic for partition in pending}
+            await cluster.refresh_within(deadline_ms - cluster.clock.monotonic_ms(), topics)
             reasons = await _ask_leaders(cluster, pending, min(timeout_ms, _WAIT_MS), starts)
             pending = {partition: offset for partition, offset in pending.items() if partition not in starts}
             if pending:
@@ -230,6 +239,7 @@ async def _marks(
             marks[partition] = getattr(response, field)
 
     if wanted:
-        await cluster.refresh({partition.topic for partition in wanted})
-        await ask_for_offsets(cluster, wanted, 0, admin._config.request_timeout_ms, take)
+        topics = {partition.topic for partition in wanted}
+        timeout_ms = await cluster.refresh_within(admin._config.request_timeout_ms, topics)
+        await ask_for_offsets(cluster, wanted, 0, timeout_ms, take)
     return marks

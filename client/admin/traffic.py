@@ -2,6 +2,7 @@
 
 from ...proto import broker_pb2 as pb
 from ...proto.errors import KafkaError
+from ..config import CommonConfig
 from ..network.cluster_client import ClusterClient
 from ..network.every_broker import ask_each_broker_once
 from ..structs import BrokerTraffic, TopicTraffic
@@ -10,6 +11,8 @@ from ..structs import BrokerTraffic, TopicTraffic
 class AsyncTrafficAdmin:
     """A part of `AsyncAdmin`."""
 
+    _config: CommonConfig
+
     def _client(self) -> ClusterClient:
         raise NotImplementedError
 
@@ -17,7 +20,9 @@ class AsyncTrafficAdmin:
         """Returns, by broker id, the records and bytes that each broker has counted for the topics that the user may
         describe, and its recent pauses. A broker that does not respond is left out.
         """
-        responses = await ask_each_broker_once(self._client(), "DescribeTraffic", pb.DescribeTrafficRequest())
+        request = pb.DescribeTrafficRequest()
+        timeout_ms = self._config.request_timeout_ms
+        responses = await ask_each_broker_once(self._client(), "DescribeTraffic", request, timeout_ms)
         return {
             broker_id: _traffic(response)
             for broker_id, response in responses.items()

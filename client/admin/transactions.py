@@ -135,8 +135,8 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
         if not wanted:
             return {}
         cluster = self._client()
-        timeout_ms = self._config.request_timeout_ms
-        await cluster.refresh({partition.topic for partition in wanted})
+        topics = {partition.topic for partition in wanted}
+        timeout_ms = await cluster.refresh_within(self._config.request_timeout_ms, topics)
         return await ask_in_batches(
             wanted,
             lambda first, others: with_leader(
@@ -241,8 +241,8 @@ class AsyncTransactionAdmin(AsyncGroupAdmin):
             )
             _raise(response.error_code, response.error_message, str(topic_partition))
 
-        await cluster.refresh((topic_partition.topic,))
-        await with_leader(cluster, topic_partition, abort, self._config.request_timeout_ms)
+        timeout_ms = await cluster.refresh_within(self._config.request_timeout_ms, (topic_partition.topic,))
+        await with_leader(cluster, topic_partition, abort, timeout_ms)
 
 
 async def _describe_producers(

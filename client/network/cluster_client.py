@@ -10,7 +10,8 @@ import asyncio
 import logging
 import math
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
@@ -150,6 +151,39 @@ class ClusterClient:
         self._refresh_creates = create
         self._refreshing = asyncio.get_running_loop().create_task(self._refresh(topics, create))
         await shielded(self._refreshing)
+
+    async def refresh_within(self, timeout_ms: float, only: Collection[str] = ()) -> float:
+        """Repeats `refresh` until it shows a running broker, and returns what the retries have left of the timeout.
+
+        :raises KafkaError: the last error of `refresh`, or one that a retry would not fix
+        """
+
+        async def refresh() -> None:
+            await self.refresh(only)
+            if not self.cache.brokers:  # one that is starting responds before it is listed
+                raise NodeNotReadyError("no broker is ready; see `klamm status`")
+
+        return await self._until_ready(refresh, timeout_ms)
+
+    async def _until_ready(self, refresh: Callable[[], Awaitable[None]], timeout_ms: float) -> float:
+        """The first attempt is never cut short, and a successful one does not count: it may have to connect."""
+        deadline_ms = self.clock.monotonic_ms() + timeout_ms
+        try:
+            await refresh()
+            return timeout_ms
+        except NodeNotReadyError as error:
+            failure = error
+        backoff = client_backoff(self.random)
+        with suppress(TimeoutError):
+            async with asyncio.timeout((deadline_ms - self.clock.monotonic_ms()) / 1000):
+                while failure.retriable:
+                    await asyncio.sleep(backoff.next_ms() / 1000)
+                    try:
+                        await refresh()
+                        return max(1, deadline_ms - self.clock.monotonic_ms())
+                    except NodeNotReadyError as error:
+                        failure = error
+        raise failure
 
     async def partition_counts(self) -> dict[str, int]:
         """Returns the number of partitions of each topic, and raises the errors of `refresh`.
@@ -310,10 +344,10 @@ class ClusterClient:
             addresses.append(self._last_asked)
         return addresses
 
-    async def _live_first(self) -> list[BrokerAddress]:
+    async def _live_first(self, timeout_ms: float) -> list[BrokerAddress]:
         """Returns the addresses of `_candidates`, beginning with one that is known to be alive."""
         if self._last_answered is None:
-            await self.refresh()
+            await self._until_ready(self.refresh, timeout_ms)
         addresses = self._candidates()
         if self._last_answered in addresses:
             addresses.remove(self._last_answered)
@@ -345,7 +379,7 @@ class ClusterClient:
         error: KafkaError = NodeNotReadyError("no broker could be reached")
         while True:
             try:
-                for address in await self._live_first():
+                for address in await self._live_first(deadline_ms - self.clock.monotonic_ms()):
                     remaining_ms = deadline_ms - self.clock.monotonic_ms()
                     if remaining_ms <= 0:
                         break

@@ -30,7 +30,7 @@ async def ask_every_broker(
     backoff = client_backoff(cluster.random)
     goal = f"to list the {what}"
     while True:
-        await cluster.refresh()
+        await cluster.refresh_within(deadline_ms - cluster.clock.monotonic_ms())
         broker_ids = list(cluster.cache.brokers)
         responses = await asyncio.gather(*(_ask(cluster, broker_id, name, request) for broker_id in broker_ids))
         error = next((response for response in responses if isinstance(response, KafkaError)), None) or lacking(
@@ -48,12 +48,13 @@ async def ask_every_broker(
         await asyncio.sleep(wait_ms / 1000)
 
 
-async def ask_each_broker_once(cluster: ClusterClient, name: str, request: Any) -> dict[int, Any]:
+async def ask_each_broker_once(cluster: ClusterClient, name: str, request: Any, timeout_ms: float) -> dict[int, Any]:
     """Returns the response or the KafkaError of each live broker, for lists that are of use without one of them.
 
+    :raises NodeNotReadyError: no broker has responded within the timeout
     :raises ClusterAuthorizationFailedError: the user may not ask this
     """
-    await cluster.refresh()
+    await cluster.refresh_within(timeout_ms)
     broker_ids = sorted(cluster.cache.brokers)
     responses = await asyncio.gather(*(_ask(cluster, broker_id, name, request) for broker_id in broker_ids))
     for response in responses:

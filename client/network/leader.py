@@ -16,7 +16,7 @@ async def with_leader[Result](
     deadline_ms = cluster.clock.monotonic_ms() + timeout_ms
     backoff = client_backoff(cluster.random)
     if cluster.cache.leader_of(partition) is None:
-        await cluster.refresh((partition.topic,))
+        await cluster.refresh_within(timeout_ms, (partition.topic,))
     while True:
         leader = cluster.cache.leader_of(partition)
         if leader is not None:
@@ -36,4 +36,4 @@ async def with_leader[Result](
             raise failure
         cluster.waits.failed("for a leader", failure)
         await asyncio.sleep(wait_ms / 1000)
-        await cluster.refresh((partition.topic,))
+        await cluster.refresh_within(deadline_ms - cluster.clock.monotonic_ms(), (partition.topic,))
