@@ -42,7 +42,7 @@ class _View[K = Any, V = Any](Mapping[K, V]):
         """Creates a view, which does not connect until it is started.
 
         :param topic: the name of the topic. Each key must stay in one partition, and records without a key are ignored.
-        :param on_change: is called with each key and its new value, or None for a tombstone, once the first load is
+        :param on_change: is called with each key and its new value, or None if the key has gone, once the first load is
             complete. The view waits for it, so it must not call `refresh`. Its exceptions are only logged. A
             `TableView` calls it in another thread.
         :param arguments: keyword arguments, such as `bootstrap_servers`, `key_type` and `value_type`.
@@ -144,12 +144,17 @@ class _View[K = Any, V = Any](Mapping[K, V]):
         return self._contents.errors.copy()
 
     def age_seconds(self) -> float:
-        """Returns how long ago the view was known to be current: about a second, and more during an outage."""
+        """Returns how long ago the view was known to be current.
+
+        That is about a second, and more during an outage or behind an open transaction.
+        """
         return self._started().age_seconds()
 
 
 class TableView[K = Any, V = Any](_View[K, V]):
     """A topic as a read-only mapping from each key to its newest value, which stays current. All threads can share it.
+
+    A key goes with its tombstone, or when a trim or the retention deletes its newest record.
 
     In an outage, it keeps its values. After an error that does not pass, such as a lost permission, every access
     raises that error. If it has missed records or tombstones, it loads the topic again, and keeps the old values until

@@ -322,6 +322,7 @@ class Fetcher:
                 return
             position.end_offset = response.last_stable_offset if self.isolation_level else response.high_watermark
             position.last_stable_offset = response.last_stable_offset
+            position.log_offsets = range(response.log_start_offset, response.high_watermark)
             position.fetched_at_ms = self._clock.wall_ms()
             if records:
                 self._turn += 1

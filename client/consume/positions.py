@@ -114,6 +114,7 @@ class PartitionPosition:
         self.error: KafkaError | None = None  # raised by poll() after all records before it were returned
         self.end_offset: int | None = None  # as of the last fetch: the high watermark, or the last stable offset
         self.last_stable_offset: int | None = None  # as of the last fetch
+        self.log_offsets: range | None = None  # as of the last fetch: from the log's start to its high watermark
         self.fetched_at_ms: int | None = None  # the wall time of the last fetch
         self._chunks: deque[Chunk] = deque()
         self._batch: OpenBatch | None = None

@@ -8,7 +8,7 @@ from ...proto.errors import BadRecordError, KafkaConfigurationError
 from ..consumer_record import ConsumerRecord
 from ..serialization.deserializer import RecordDeserializer
 from ..threads import in_thread
-from .contents import DELETED, Change
+from .contents import DELETED, Update
 
 logger = logging.getLogger(__name__)
 
@@ -17,15 +17,15 @@ type _Outcome = ConsumerRecord | BadRecordError
 
 async def changes_of(
     records: Sequence[ConsumerRecord], deserializer: RecordDeserializer | None, *, may_block: bool
-) -> Iterable[Change]:
-    """Returns a change for each record that has a key.
+) -> Iterable[Update]:
+    """Returns an update for each record that has a key.
 
     :param may_block: the deserializer belongs to a blocking view, so it must not run on the event loop of all clients
     :raises KafkaError: no record is at fault, as when the schema registry is down
     """
     if deserializer is None:
         return (
-            (record.key, DELETED if record.value is None else record.value)
+            (record.key, DELETED if record.value is None else record.value, record.partition, record.offset)
             for record in records
             if record.key is not None
         )
@@ -41,8 +41,8 @@ async def changes_of(
         if with_key is not outcome and (record.value is not None or isinstance(with_key, BadRecordError)):
             logger.warning("bad_record_in_view: %s", outcome)
         if not isinstance(with_key, BadRecordError):
-            changes.append((with_key.key, DELETED if record.value is None else value))
-    for kind in {type(key) for key, _ in changes}:
+            changes.append((with_key.key, DELETED if record.value is None else value, record.partition, record.offset))
+    for kind in {type(change[0]) for change in changes}:
         if kind.__hash__ is None:
             raise KafkaConfigurationError(
                 f"a TableView needs keys that a dict can have, and not a {kind.__name__}; "

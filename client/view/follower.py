@@ -2,6 +2,7 @@
 
 loading     it fills new contents, while readers still see the former ones
 following   the new contents have all that the topic had when the load began, and readers see each change
+            keys go when the start of their log passes their records
             -> loading, if records or tombstones were missed
 ended       it was closed, or has met an error that does not pass, and every access raises
 """
@@ -26,7 +27,7 @@ from ...proto.errors import (
 from ...transport.cancellation import end_tasks
 from ..serialization.deserializer import RecordDeserializer
 from ..threads import in_thread
-from .contents import DELETED, Change, Contents
+from .contents import DELETED, Change, Contents, Update
 from .decoding import changes_of
 from .source import Offsets, Source
 
@@ -55,6 +56,7 @@ class Follower:
         self._on_change = on_change
         self._may_block = may_block
         self._applied: Offsets | None = None  # how far `contents` reaches; None during a load
+        self._dropped_below: Offsets = {}  # `contents` has no record from before these offsets
         self._loads = 0  # how many are complete
         self._current_at_ms = 0
         self._next_current: tuple[Offsets, int] | None = None  # ends that were seen, and when
@@ -86,7 +88,7 @@ class Follower:
         await self._source.close()
 
     async def refresh(self, timeout_ms: float | None) -> None:
-        """Waits until the contents have all that the topic has now."""
+        """Waits until the contents have all that the topic has now, and nothing that it has lost."""
         timeout_ms = self._source.timeout_ms if timeout_ms is None else timeout_ms
         self._waiting += 1
         try:
@@ -109,7 +111,9 @@ class Follower:
         loads = self._loads
         applied = self._applied or {}
         try:
-            ends = await source.end_offsets(await source.current_partitions(), isolation_level="read_uncommitted")
+            partitions = await source.current_partitions()
+            starts = await source.beginning_offsets(partitions)
+            ends = await source.end_offsets(partitions, isolation_level="read_uncommitted")
         except KafkaError as error:
             if not error.retriable:
                 raise
@@ -120,7 +124,8 @@ class Follower:
             return False
         source.wakeup()
         while self.error is None and self._loads == loads:
-            if self._applied is not None and source.is_same_topic and _covers(self._applied, ends):
+            has_all = self._applied is not None and _covers(self._applied, ends)
+            if has_all and source.is_same_topic and _covers(self._dropped_below, starts):
                 return True
             await self._progress.wait()
         if self.error is not None:
@@ -160,7 +165,7 @@ class Follower:
                 logger.warning("view_interrupted topic=%s error=%s", self._source.topic, error)
             await asyncio.sleep(_OUTAGE_PAUSE_S)
 
-    async def _next_changes(self, timeout_ms: float) -> Iterable[Change] | None:
+    async def _next_changes(self, timeout_ms: float) -> Iterable[Update] | None:
         """Returns None if the topic must be loaded again."""
         records = []
         try:
@@ -176,6 +181,7 @@ class Follower:
         source = self._source
         began_ms = progress_ms = source.wall_ms()
         ends = await source.restart()
+        high_watermarks = await source.end_offsets(ends, isolation_level="read_uncommitted")
         loaded = Contents()
         while not _covers(source.offsets, ends):
             before = dict(source.offsets)
@@ -186,26 +192,43 @@ class Follower:
                 progress_ms = source.wall_ms()
             elif self._task is None and source.wall_ms() - progress_ms > source.timeout_ms:
                 raise KafkaTimeoutError(f"the brokers have sent nothing of {source.topic!r} for {source.timeout_ms} ms")
+        self._drop_deleted(loaded)
+        if self._task is None:
+            self._current_at_ms = await self._first_current_ms(high_watermarks, began_ms)
         former, self.contents = self.contents, loaded
         self._loads += 1
-        self._current_at_ms, self._next_current = began_ms, None
+        self._next_current = high_watermarks, began_ms
+        self._note_time(source.offsets)
         if self._task is not None and self._on_change is not None:
             await self._announce(loaded.changes_since(former), self._on_change)
         self._applied = dict(source.offsets)
+        self._dropped_below = source.starts
         self._note_progress()
         return True
+
+    async def _first_current_ms(self, high_watermarks: Offsets, began_ms: int) -> int:
+        """Behind an open transaction, a new view is as old as one that has been running."""
+        source = self._source
+        behind = [partition for partition, end in high_watermarks.items() if source.offsets[partition] < end]
+        stable = await source.end_offsets(behind) if behind else {}
+        held = [partition for partition in behind if stable[partition] <= source.offsets[partition]]
+        return min([began_ms, *filter(None, await asyncio.gather(*map(source.first_unread_ms, held)))])
+
+    def _drop_deleted(self, contents: Contents) -> list[Change]:
+        return contents.drop_below({partition.partition: start for partition, start in self._source.starts.items()})
 
     async def _follow(self) -> None:
         changes = await self._next_changes(_AWAITED_POLL_MS if self._waiting else _IDLE_POLL_MS)
         if changes is None:
             self._applied = None
             return
-        if self._on_change is None:
-            self.contents.apply(changes)
-        elif changes := list(changes):
-            self.contents.apply(changes)
-            await self._announce(changes, self._on_change)
+        updates = list(changes)
+        self.contents.apply(updates)
+        dropped = self._drop_deleted(self.contents)
+        if self._on_change is not None and (updates or dropped):
+            await self._announce([*(update[:2] for update in updates), *dropped], self._on_change)
         self._applied = dict(self._source.offsets)
+        self._dropped_below = self._source.starts
         self._note_time(self._applied)
         self._note_progress()
 

@@ -1,5 +1,6 @@
 """Reads the topic of a view from its start, and notices when that has left out a record."""
 
+import logging
 import math
 from collections.abc import Collection
 from typing import Any, Final
@@ -7,12 +8,16 @@ from uuid import UUID
 
 from ...base.spelling import did_you_mean
 from ...proto.broker_pb2 import PartitionListOffsetsResponse
-from ...proto.errors import OffsetOutOfRangeError, UnknownTopicOrPartitionError
+from ...proto.errors import KafkaError, OffsetOutOfRangeError, UnknownTopicOrPartitionError
 from ...proto.identifiers import TopicPartition
+from ...proto.records.batch import parse_header
 from ..async_consumer import AsyncConsumer
 from ..consume.offset_lookup import ask_for_offsets
 from ..consumer_record import ConsumerRecord
+from ..network.single_fetch import fetch_batches
 from ..structs import EARLIEST
+
+logger = logging.getLogger(__name__)
 
 type Offsets = dict[TopicPartition, int]
 
@@ -31,6 +36,8 @@ class Source(AsyncConsumer):
         self.timeout_ms = self._config.default_api_timeout_ms
         self.offsets: Offsets = {}
         """Where the next `read` goes on. It has returned all records before them."""
+        self.starts: Offsets = {}
+        """Where the logs began at their last fetches, but no further than `offsets`."""
         self._topic_id: UUID | None = None
         self._removed_at_start: dict[TopicPartition, float] = {}
 
@@ -66,6 +73,7 @@ class Source(AsyncConsumer):
     async def restart(self) -> Offsets:
         """Goes to the start of each partition, and returns where they end."""
         self.offsets = {}
+        self.starts = {}
         self.assign([])
         partitions = await self.current_partitions()
         topic = self._of_core().cluster.cache.topic(self.topic)
@@ -96,6 +104,7 @@ class Source(AsyncConsumer):
         gaps = [name for name, offset in self.offsets.items() if reached[name] - offset > len(polled.get(name, ()))]
         try:
             await self._check_tombstones(gaps)
+            self.starts = self._log_starts(reached)
         except BaseException:
             for partition, offset in self.offsets.items():
                 if reached[partition] != offset:
@@ -106,6 +115,16 @@ class Source(AsyncConsumer):
         for part in polled.values():
             records += part
         return records
+
+    def _log_starts(self, reached: Offsets) -> Offsets:
+        positions = self._of_core().positions
+        starts: Offsets = {}
+        for partition, offset in reached.items():
+            if (log := positions[partition].log_offsets) is not None:
+                starts[partition] = min(log.start, offset)
+                if log.start < self.starts.get(partition, 0):
+                    raise OffsetOutOfRangeError(f"a new leader of {partition} has records that were deleted before")
+        return starts
 
     async def _check_tombstones(self, partitions: Collection[TopicPartition]) -> None:
         for partition, start in (await self._starts(partitions)).items():
@@ -122,15 +141,31 @@ class Source(AsyncConsumer):
         await ask_for_offsets(self._of_core().cluster, wanted, 0, self._config.request_timeout_ms, starts.__setitem__)
         return starts
 
+    async def first_unread_ms(self, partition: TopicPartition) -> int | None:
+        """Returns the timestamp of the batch at `offsets`, even in an open transaction, or None if it is unknown."""
+        assert self._topic_id is not None
+        cluster = self._of_core().cluster
+        try:
+            data = await fetch_batches(cluster, partition, self._topic_id, self.offsets[partition], 1, self.timeout_ms)
+        except KafkaError as error:
+            logger.info("view_age_unknown partition=%s error=%s", partition, error)
+            return None
+        timestamp = parse_header(data).max_timestamp
+        return timestamp if timestamp >= 0 else None
+
     def last_known_ends(self) -> tuple[Offsets, int] | None:
-        """Returns where the partitions ended at their last fetches, and the time of the oldest of these."""
+        """Returns where the partitions ended at their last fetches, and the time of the oldest of these.
+
+        The ends include the records that an open transaction holds back.
+        """
         ends: Offsets = {}
         times_ms = []
         for partition in self.offsets:
-            end, time_ms = self.highwater(partition), self.last_poll_timestamp(partition)
-            if end is None or time_ms is None:
+            log = self._of_core().of(partition).log_offsets
+            time_ms = self.last_poll_timestamp(partition)
+            if log is None or time_ms is None:
                 return None
-            ends[partition] = end
+            ends[partition] = log.stop
             times_ms.append(time_ms)
         return ends, min(times_ms)
 

@@ -14,6 +14,7 @@ from klamm.client import (
     AsyncProducer,
     AsyncTableView,
     BadRecordError,
+    ConfigResource,
     IllegalStateError,
     KafkaConfigurationError,
     KafkaTimeoutError,
@@ -28,6 +29,7 @@ from klamm.client.admin.records import removal_marks
 from simulator.lone_client import simulate_client
 from simulator.topic_creation import create_topics
 from simulator.worlds.cluster import ClusterWorld
+from simulator.worlds.tiered_topic import Tiered, with_topic
 
 pytestmark = pytest.mark.job("sdk")
 
@@ -57,6 +59,15 @@ class Prices:
         for key, price in prices.items():
             value = None if price is None else str(price).encode()
             await self.producer.send_and_wait("prices", value, key.encode(), partition=partition)
+
+    async def configure(self, settings: dict[str, str]) -> None:
+        async with AsyncAdmin(**self.settings) as admin:
+            await admin.alter_configs([ConfigResource("topic", "prices", settings)])
+        await asyncio.sleep(1)
+
+    async def trim(self, offset: int) -> None:
+        async with AsyncAdmin(**self.settings) as admin:
+            await admin.delete_records({FIRST: offset})
 
     async def until_tombstones_are_gone(self) -> None:
         async with AsyncAdmin(**self.settings) as admin:
@@ -140,6 +151,93 @@ def test_refresh_waits_behind_an_open_transaction() -> None:
                 assert view == {"tea": 2}
 
     play(story)
+
+
+def test_behind_an_open_transaction_it_ages_even_if_it_starts_there() -> None:
+    async def story(prices: Prices) -> None:
+        async with prices.view() as running, AsyncProducer(**prices.settings, transactional_id="slow") as slow:
+            await slow.begin_transaction()
+            await slow.send_and_wait("prices", b"1", b"salt", partition=0)
+            await prices.set(tea=2)
+            await asyncio.sleep(15)
+            assert 15 <= running.age_seconds() < 18
+            async with prices.view() as new:
+                assert 15 <= new.age_seconds() < 18
+                await slow.commit_transaction()
+                await until(lambda: max(running.age_seconds(), new.age_seconds()) < 3)
+                assert running == new == {"salt": 1, "tea": 2}
+
+    play(story)
+
+
+def test_it_drops_trimmed_keys_without_a_new_record_or_a_new_load(caplog: pytest.LogCaptureFixture) -> None:
+    async def story(prices: Prices) -> None:
+        changes = []
+        await prices.configure({"cleanup.policy": "delete"})
+        await prices.set(tea=1, milk=2, salt="?", moved=3, rice=4)
+        await prices.set(milk=5)
+        await prices.set(1, oil=6)
+        async with prices.view(on_change=lambda *change: changes.append(change)) as view:
+            await prices.set(1, moved=7)
+            await prices.trim(4)
+            await view.refresh()
+            assert (view.copy(), view.bad_records()) == ({"rice": 4, "milk": 5, "oil": 6, "moved": 7}, {})
+            await prices.trim(6)
+            await until(lambda: view == {"oil": 6, "moved": 7})
+            assert changes == [("moved", 7), ("tea", None), ("salt", None), ("milk", None), ("rice", None)]
+
+    play(story)
+    assert "view_loads_again" not in caplog.text
+
+
+def test_it_drops_keys_that_were_trimmed_while_their_records_waited_in_its_buffer() -> None:
+    async def story(prices: Prices) -> None:
+        may_go_on = asyncio.Event()
+        await prices.configure({"cleanup.policy": "delete"})
+        async with prices.view(on_change=lambda *_: may_go_on.wait(), max_poll_records=1) as view:
+            await prices.set(tea=1)
+            await until(lambda: "tea" in view)
+            await prices.set(milk=2)
+            await prices.trim(2)
+            await asyncio.sleep(2)
+            may_go_on.set()
+            await view.refresh()
+            assert view == {}
+
+    play(story)
+
+
+def test_it_follows_the_retention_without_a_new_load(caplog: pytest.LogCaptureFixture) -> None:
+    async def story(prices: Prices) -> None:
+        await prices.configure({"cleanup.policy": "delete", "retention.ms": "100000"})
+        async with prices.view() as view:
+            for number in range(8):
+                await prices.set(**{f"item-{number}": number}, tea=number)
+                await asyncio.sleep(50)
+                await view.refresh()
+                async with prices.view() as new:
+                    assert view == new
+            assert "item-0" not in view and "tea" in view
+
+    play(story)
+    assert "view_loads_again" not in caplog.text
+
+
+def test_in_a_tiered_topic_it_keeps_the_keys_in_the_bucket_until_they_are_trimmed() -> None:
+    async def scenario(tiered: Tiered) -> None:
+        settings = {"bootstrap_servers": tiered.world.bootstrap_servers}
+        async with AsyncTableView("t", **settings) as view, AsyncProducer(**settings) as producer:
+            for number in range(60):
+                await producer.send_and_wait("t", bytes(100), b"%d" % number)
+            await until(lambda: tiered.leader.log.log_start_offset > 20)
+            await view.refresh()
+            assert len(view) == 60
+            async with AsyncAdmin(**settings) as admin:
+                await admin.delete_records({("t", 0): 10})
+            await view.refresh()
+            assert sorted(map(int, view)) == list(range(10, 60))
+
+    with_topic(scenario, brokers=1)
 
 
 def test_in_an_outage_it_keeps_its_values_and_says_their_age() -> None:
