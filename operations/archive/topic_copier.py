@@ -225,9 +225,10 @@ class TopicCopier:
     async def _safe_removal_marks(
         self, known: ArchivedTopic, logs: Logs, has_until: Mapping[TopicPartition, int | None]
     ) -> dict[TopicPartition, int]:
-        """Returns, for each partition with something new, up to where tombstones may go without harm to its files."""
-        if not (known.is_compacted or self._earlier.get(known.folder, known).is_compacted):
-            return {}
+        """Returns, for each partition with something new, up to where tombstones may go without harm to its files.
+
+        The topic's settings do not matter, because compaction may have been on only between two backups.
+        """
         read_until = {name: _read_until(known, name, end) for name, end in has_until.items() if end is not None}
         # A tombstone that has gone before the first copy has taken the older values of its key with it.
         new = [name for name, log in logs.items() if name not in read_until and log.start < log.end]
@@ -279,6 +280,11 @@ class TopicCopier:
         repaired, lost = await repair(self._archive, self._archived[topic.name], logs, read, save_repaired)
         self._copied.repaired += [damage.describe(topic.name) for damage in repaired]
         self._copied.lost += [damage.describe(topic.name) for damage in lost]
+        # A damaged part may have had a tombstone that the cluster no longer has. The first part of a partition counts.
+        parts = sorted(repaired, key=lambda damage: damage.first_offset, reverse=True)
+        await self._note_stale(
+            topic.name, {TopicPartition(topic.name, part.partition): part.first_offset for part in parts}
+        )
 
     async def _copy_scheduled(self, files: ArchivedPartition, sources: list[TopicInfo]) -> int:
         """Copies all records of an inbox and then of its ladder into new files. Returns the offset of the first one.

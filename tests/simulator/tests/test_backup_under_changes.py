@@ -206,6 +206,43 @@ def test_a_partition_that_has_missed_a_tombstone_is_copied_afresh(policy: str, t
     run(tmp_path, test)
 
 
+def test_a_tombstone_is_missed_even_if_compaction_was_on_only_between_two_backups(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        async def set_policy(policy: str) -> None:
+            await me.admin.alter_configs([ConfigResource("TOPIC", "customers", {"cleanup.policy": policy})])
+
+        await create_customers(me)
+        await set_policy("delete")
+        await back_up(tmp_path, **me.settings)
+        await set_policy("compact")
+        await delete_unseen(me, b"bob")
+        await set_policy("delete")
+
+        assert (await back_up(tmp_path, **me.settings)).afresh == ["customers-0"]
+        assert await restored_keys(me) == ({b"ann", b"busy"}, [])
+
+    run(tmp_path, test)
+
+
+def test_a_repair_notices_a_tombstone_that_has_gone_in_a_topic_that_is_no_longer_compacted(tmp_path: Path) -> None:
+    async def test(me: Operator) -> None:
+        await create_customers(me)
+        await back_up(tmp_path, **me.settings)
+        await send(me, b"bob", None)
+        await back_up(tmp_path, **me.settings)
+        while not (await removal_marks(me.admin, [CUSTOMERS]))[CUSTOMERS]:
+            await send(me, b"busy", b"new")
+            await asyncio.sleep(5)
+        await me.admin.alter_configs([ConfigResource("TOPIC", "customers", {"cleanup.policy": "delete"})])
+        assert (await back_up(tmp_path, **me.settings)).afresh == []
+        Archive(tmp_path).partition("customers", 0).files()[1].write_bytes(b"")  # the file with the tombstone
+
+        assert (await back_up(tmp_path, **me.settings)).repaired
+        assert await restored_keys(me) == ({b"ann", b"busy"}, [])
+
+    run(tmp_path, test)
+
+
 def test_a_tombstone_that_goes_during_the_first_backup_is_noticed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
