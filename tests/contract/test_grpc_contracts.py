@@ -23,7 +23,7 @@ service Shop { rpc Buy(Order) returns (Receipt); }
 @pytest.mark.job("slow")
 def test_clients_and_stored_messages_fit_every_baseline() -> None:
     broken = {baseline.stem: broken_for_good(CONTRACTS, baseline) for baseline in RELEASES.glob("*.binpb")}
-    assert broken.keys() >= {"metadata-version-35", "metadata-version-36"}
+    assert broken.keys() >= {"0.1.dev3232+g607f01879", "0.1.dev4006+ga2b09e686"}
     assert not any(broken.values()), f"See docs/contributing/compatibility.md: {broken}"
 
 

@@ -5,7 +5,12 @@ import re
 
 from harness.repository import RELEASES, ROOT
 
-BEFORE_RELEASES = ("metadata-version-35", "metadata-version-36", "metadata-version-37")
+BEFORE_RELEASES = (
+    "0.1.dev3232+g607f01879",
+    "0.1.dev3411+g334b51676",
+    "0.1.dev3721+g1900a7012",
+    "0.1.dev4006+ga2b09e686",
+)
 """The archives of development builds, whose data must stay readable too."""
 FILES = [*RELEASES.glob("*.tar.xz"), *RELEASES.glob("*.binpb")]
 

@@ -5,6 +5,7 @@ it cannot change with the code. If a test fails, see docs/contributing/compatibi
 
 The date does not matter. Records and offsets never expire here, and the certificates are new. The timeout of the open
 transaction and the delay of a record cannot be turned off, so both ended a minute after the archive was written.
+The waiting retry is due by now too, but it stays in the ladder until the test ends the pause of its topic's delays.
 """
 
 import json
@@ -15,7 +16,8 @@ import subprocess
 import sys
 import tarfile
 from base64 import b64encode
-from contextlib import chdir
+from collections.abc import Iterator
+from contextlib import chdir, contextmanager
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
@@ -34,8 +36,13 @@ from klamm.tables.iceberg.sink import sink
 from pyiceberg.catalog.sql import SqlCatalog
 
 ARCHIVES = sorted(RELEASES.glob("*.tar.xz"))
-LEVELS = {"metadata-version-35": 35, "metadata-version-36": 36, "metadata-version-37": 37}
-"""The metadata.version at which each archive was written."""
+LEVELS = {
+    "0.1.dev3232+g607f01879": 35,
+    "0.1.dev3411+g334b51676": 36,
+    "0.1.dev3721+g1900a7012": 37,
+    "0.1.dev4006+ga2b09e686": 37,
+}
+"""The builds that have written the archives, oldest first, each with its metadata.version."""
 CENTURY_MS = 100 * 365 * 86_400_000
 SETTINGS = {
     "log.retention.ms": -1,
@@ -54,6 +61,8 @@ ORDERS = [
 ]
 LAST_ORDER = (1, 1, 1_700_000_003_000, None, b"after the kill", [])
 """It was written after the backup, and node 3 does not have it."""
+PARCELS = [(0, b"finished"), (2, b"waiting"), (3, b"due")]
+"""The offsets and values of the jobs that were each released once, and are named after the state of their retry."""
 GROUPS = {"billing": "classic", "audit": "consumer", "workers": "share", "count": "streams"}
 UNREADABLE = re.compile(r".* (?:log_damaged|log_failed|log_set_aside|controller_file_repaired) .*")
 """A node that cannot read a file gets the data from the others, so only its log shows that a format was broken."""
@@ -65,16 +74,24 @@ pytestmark = pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.
 
 def test_a_cluster_starts_from_the_folders_of_a_release(archive: Path, tmp_path: Path) -> None:
     with new_cluster(archive, tmp_path, "node-", "quorum-", "bucket", "warehouse", "site") as cluster:
-        check_content(archive, cluster, [*ORDERS, LAST_ORDER])
         login = admin_login(cluster)
+        if is_at_least(archive, "0.1.dev4006"):
+            check_client_of_transaction(login)
+        check_content(archive, cluster, [*ORDERS, LAST_ORDER])
         assert b"open" in [record.value for record in read(login, "payments", "read_uncommitted")]
         with Admin(**login) as admin:
             kinds = {group.group_id: group.type for group in admin.list_consumer_groups(complete=True)}
             assert admin.describe_cluster().metadata_version == level_of(archive)  # a start finalizes nothing
         assert kinds.items() >= GROUPS.items()
-        if level_of(archive) >= 37:
+        if is_at_least(archive, "0.1.dev3721"):
             check_table(tmp_path, login)
-            check_django_results(cluster)
+            check_django_results(archive, cluster)
+        if is_at_least(archive, "0.1.dev4006"):
+            check_that_no_retry_is_an_event(login)
+            check_holes(tmp_path)
+            check_table_of_a_schema(cluster, login)
+            check_table_of_a_database(tmp_path, login)
+            check_django_notes(cluster)
         klamm(cluster, "features", "upgrade")
         with Admin(**login) as admin:
             wait_for(lambda: admin.describe_cluster().metadata_version >= max(LEVELS.values()))
@@ -88,10 +105,14 @@ def test_the_bucket_of_a_release_is_restored(archive: Path, tmp_path: Path) -> N
     cluster.restore_from_bucket(timeout_s=WAIT_S)
     with cluster:
         check_content(archive, cluster, [*ORDERS, LAST_ORDER])
+        if is_at_least(archive, "0.1.dev4006"):
+            check_that_no_retry_is_an_event(admin_login(cluster))
 
 
 def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> None:
     with new_cluster(archive, tmp_path, "backup") as cluster:
+        if is_at_least(archive, "0.1.dev4006"):
+            assert json.loads((tmp_path / "backup" / "cluster.json").read_bytes())["version"] >= 13
         klamm(cluster, "restore", str(tmp_path / "backup"))
         check_content(archive, cluster, ORDERS)
 
@@ -133,6 +154,12 @@ def level_of(archive: Path) -> int:
     return LEVELS[archive.name.removesuffix(".tar.xz")]
 
 
+def is_at_least(archive: Path, version: str) -> bool:
+    """Returns True if this version or a later one has written the archive."""
+    versions = [name.partition("+")[0] for name in LEVELS]
+    return list(LEVELS).index(archive.name.removesuffix(".tar.xz")) >= versions.index(version)
+
+
 def new_cluster(archive: Path, folder: Path, *prefixes: str, settings: dict[str, int] = SETTINGS) -> LocalCluster:
     """Unpacks the files whose names have these prefixes, and returns a cluster with new ports and certificates."""
     create_secrets(folder, "127.0.0.1")
@@ -148,10 +175,11 @@ def admin_login(cluster: LocalCluster) -> Login:
     return cluster.client_settings("klamm", "admin")
 
 
-def klamm(cluster: LocalCluster, *arguments: str) -> None:
+def klamm(cluster: LocalCluster, *arguments: str) -> str:
     environment = {"KLAMM_CLIENT_CONFIG": str(settings_path(cluster.data_folder, "klamm", "admin"))}
     done = run_klamm(*arguments, "--bootstrap-servers", cluster.bootstrap_servers, environment=environment)
     assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
 
 
 def read(login: Login, topic: str, isolation_level: str = "read_committed") -> list[ConsumerRecord]:
@@ -173,6 +201,8 @@ def read(login: Login, topic: str, isolation_level: str = "read_committed") -> l
 
 def check_content(archive: Path, cluster: LocalCluster, orders: list[Any]) -> None:
     login = admin_login(cluster)
+    if is_at_least(archive, "0.1.dev4006"):
+        check_retries(cluster, login)  # first, because the pause is a problem in the status
     cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S)
     with Admin(**login) as admin:
         check_records(cluster, login, orders)
@@ -180,10 +210,14 @@ def check_content(archive: Path, cluster: LocalCluster, orders: list[Any]) -> No
         check_groups(admin)
         check_queue(cluster, admin, login)
         check_settings_and_users(admin, login)
-    if level_of(archive) >= 36:  # its bucket has these records in a merged object
+    if is_at_least(archive, "0.1.dev3411"):  # its bucket has these records in a merged object
         assert [record.value for record in read(login, "readings")] == [b"cold", b"mild", b"warm", b"hot"]
-    if level_of(archive) >= 37:
+    if is_at_least(archive, "0.1.dev3721"):
         check_dead_letter(login)
+    if is_at_least(archive, "0.1.dev4006"):
+        check_trimmed_topic(login)
+        check_marks_of_dead_letters(cluster)
+        check_metadata_of_offsets(login)
     check_schemas(cluster, login)
     klamm(cluster, "verify")  # the replicas agree, so the killed node has caught up
 
@@ -217,6 +251,32 @@ def check_transactions(cluster: LocalCluster, admin: Admin, login: Login) -> Non
     cluster.eventually(check_payments, timeout_s=WAIT_S)
 
 
+def check_client_of_transaction(login: Login) -> None:
+    """Only the folders keep it, because a restore fences every producer with a new record."""
+    with Admin(**login) as admin:
+        till = admin.describe_transactions(["till"])["till"]
+    assert (till.client_id, till.client_host) == ("till-1", "/127.0.0.1")
+
+
+def check_trimmed_topic(login: Login) -> None:
+    assert [(record.offset, record.value) for record in read(login, "photos")] == [(6, b"g" * 5_000), (7, b"h" * 5_000)]
+
+
+def check_holes(folder: Path) -> None:
+    """Each replica still has the file with its hole, and has not taken it for damage."""
+    segments = list(folder.glob("node-*/data/photos-0/00000000000000000000.log"))
+    assert len(segments) == 3
+    for segment in segments:
+        done = run_klamm("dump-log", str(segment))
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert "are a hole in place of deleted records" in done.stderr
+
+
+def check_metadata_of_offsets(login: Login) -> None:
+    with Admin(**login) as admin:
+        assert admin.list_consumer_group_offsets("billing")[TopicPartition("orders", 0)].metadata == "paid"
+
+
 def check_groups(admin: Admin) -> None:
     def offsets(group: str) -> dict[Any, int]:
         return {partition: saved.offset for partition, saved in admin.list_consumer_group_offsets(group).items()}
@@ -239,6 +299,50 @@ def check_queue(cluster: LocalCluster, admin: Admin, login: Login) -> None:
     assert jobs == {1: b"given back", 3: b"waiting", 4: b"delayed"}
 
 
+def check_retries(cluster: LocalCluster, login: Login) -> None:
+    """The topic has a finished retry at offset 1 and a due one at offset 4. A third one waits, and gets offset 5."""
+    assert [(record.offset, record.value) for record in read(login, "parcels")] == PARCELS
+    with Consumer(**login) as consumer:
+        levels = [TopicPartition("parcels.ladder", number) for number in range(11)]
+        places = [TopicPartition("parcels.delayed", 0), *levels]
+        waiting_count = sum(consumer.end_offsets(places).values()) - sum(consumer.beginning_offsets(places).values())
+    assert waiting_count == 1
+
+    with Admin(**login) as admin, ShareConsumer("parcels", group_id="couriers", **login) as worker:
+
+        def finish_a_job() -> tuple[int, bytes | None, bytes]:
+            job = worker.poll(WAIT_MS)
+            assert job is not None
+            job.accept().get(WAIT_S)
+            return job.record.offset, job.record.key, job.value
+
+        def check_that_all_are_finished() -> None:
+            (progress,) = admin.list_share_group_offsets("couriers").values()
+            assert (progress.start_offset, progress.end_offset) == (6, 6)
+
+        assert finish_a_job() == (4, b"eve", b"due")
+        admin.alter_configs([ConfigResource("topic", "parcels", {"klamm.delays.paused": "false"})])
+        assert finish_a_job() == (5, b"bob", b"waiting")
+        cluster.eventually(check_that_all_are_finished, timeout_s=WAIT_S)
+
+
+def check_that_no_retry_is_an_event(login: Login) -> None:
+    """Call this after `check_retries`, which lets the waiting retry arrive."""
+    assert [(record.offset, record.value) for record in read(login, "parcels")] == PARCELS
+
+
+def check_marks_of_dead_letters(cluster: LocalCluster) -> None:
+    """The fifth dead letter was discarded, so it is not listed."""
+    letters = json.loads(klamm(cluster, "queues", "dead-letters", "scanners", "--all", "--json"))
+    marks = [(letter["record"]["value"], letter["is_sent_back"], letter["is_skipped"]) for letter in letters]
+    assert marks == [
+        ("skipped", False, True),
+        ("sent back", True, False),
+        ("open", False, False),
+        ("sent back singly", True, False),
+    ]
+
+
 def check_dead_letter(login: Login) -> None:
     (letter,) = read(login, "dlq.printers")
     assert (letter.key, letter.value) == (b"parcel", b"smudged")
@@ -247,9 +351,15 @@ def check_dead_letter(login: Login) -> None:
     assert [headers[f"__dlq.errors.{name}"] for name in names] == [b"labels", b"0", b"0", b"printers", b"no ink"]
 
 
+@contextmanager
+def open_catalog(folder: Path) -> Iterator[SqlCatalog]:
+    with chdir(folder), SqlCatalog("shop", uri="sqlite:///warehouse/catalog.db", warehouse="warehouse") as catalog:
+        yield catalog
+
+
 def check_table(folder: Path, login: Login) -> None:
     """The sink goes on where the table ends, which is before the last order."""
-    with chdir(folder), SqlCatalog("shop", uri="sqlite:///warehouse/catalog.db", warehouse="warehouse") as catalog:
+    with open_catalog(folder) as catalog:
         sink("orders", catalog, raw=True, until_end=True, **login)
         rows = catalog.load_table("default.orders").scan().to_arrow().to_pylist()
     assert sorted((row["_topic_partition"], row["_offset"], row["_value"]) for row in rows) == [
@@ -257,24 +367,63 @@ def check_table(folder: Path, login: Login) -> None:
     ]
 
 
-def check_django_results(cluster: LocalCluster) -> None:
-    """One task has succeeded, and today's worker runs the one that waits."""
+def check_table_of_a_schema(cluster: LocalCluster, login: Login) -> None:
+    """The table has had its upkeep, and has followed a version that renames `price` and adds `count` with a default."""
+    registry_url = cluster.registry_url.replace("://", "://admin:password-of-admin@")
+    with open_catalog(cluster.data_folder) as catalog:
+        before = catalog.load_table("default.stock").properties
+        sink("stock", catalog, until_end=True, registry_url=registry_url, **login)
+        table = catalog.load_table("default.stock")
+        rows = table.scan().to_arrow().to_pylist()
+    filled = [(cents, 1) for cents in range(20)]
+    assert sorted((row["cents"], row["count"]) for row in rows) == [*filled, (20, 2), (21, 3)]
+    assert before.keys() >= {"klamm.upkeep.time-ms", "klamm.upkeep.purge-time-ms"}
+    for name in ("klamm.names-of", "klamm.values-of", "klamm.rewritten.sequence-number"):
+        assert table.properties[name] == before[name]  # so today's sink has not followed that version again
+
+
+def check_table_of_a_database(folder: Path, login: Login) -> None:
+    """Only the stored types show that `is_new` is not `name` renamed, at which the sink would stop."""
+    with open_catalog(folder) as catalog:
+        assert "klamm.database-layout-details" in catalog.load_table("default.customers").properties
+        sink("customers", catalog, upsert=True, until_end=True, **login)
+        rows = catalog.load_table("default.customers").scan().to_arrow().to_pylist()
+    assert sorted((row["id"], row["name"], row["is_new"]) for row in rows) == [(1, "ada", None), (2, None, True)]
+
+
+def manage(cluster: LocalCluster, *arguments: str) -> str:
+    """Runs a command of the archive's Django site, and returns its output."""
     environment = {
         **os.environ,
         "DJANGO_SETTINGS_MODULE": "settings",
         "KLAMM_BOOTSTRAP_SERVERS": cluster.bootstrap_servers,
         "KLAMM_CLIENT_CONFIG": str(settings_path(cluster.data_folder, "klamm", "admin")),
     }
+    command = [sys.executable, "-m", "django", *arguments, "--verbosity", "0"]
+    return subprocess.check_output(command, cwd=cluster.data_folder / "site", env=environment, text=True).strip()
 
-    def manage(*arguments: str) -> str:
-        command = [sys.executable, "-m", "django", *arguments, "--verbosity", "0"]
-        return subprocess.check_output(command, cwd=cluster.data_folder / "site", env=environment, text=True)
 
-    manage("migrate")
-    manage("klamm_worker", "--burst", "--threads", "1")
+def check_django_results(archive: Path, cluster: LocalCluster) -> None:
+    """Today's worker runs the task that waits, and none of those that have succeeded."""
+    manage(cluster, "migrate")
+    manage(cluster, "klamm_worker", "--burst", "--threads", "1")
+    resent = [(11, 1)] if is_at_least(archive, "0.1.dev4006") else []
+    assert django_results(cluster) == str([(3, 1), (7, 1), *resent])
+
+
+def check_django_notes(cluster: LocalCluster) -> None:
+    """`prune` keeps only the task that was sent again, and an entry makes up a tick, which a new one would not."""
+    manage(cluster, "shell", "-c", "StoredResult.prune(days=0)")
+    assert django_results(cluster) == "[(11, 1)]"
+    manage(cluster, "klamm_worker", "--burst", "--threads", "1", "--settings", "scheduled")
+    assert "(15, 1)" in django_results(cluster)
+
+
+def django_results(cluster: LocalCluster) -> str:
+    """Returns a list with the return value and the attempts of each result, as text."""
     results = "map(add.get_result, StoredResult.objects.values_list('id', flat=True))"
     code = f"from sums.tasks import add; print(sorted((each.return_value, each.attempts) for each in {results}))"
-    assert manage("shell", "-c", code).strip() == "[(3, 1), (7, 1)]"
+    return manage(cluster, "shell", "-c", code)
 
 
 def setting(admin: Admin, kind: str, name: str, key: str) -> str | None:
