@@ -2169,7 +2169,7 @@ class DescribeConfigsRequest(_message.Message):
     RESOURCES_FIELD_NUMBER: _builtins.int
     ONLY_OWN_FIELD_NUMBER: _builtins.int
     only_own: _builtins.bool
-    """leave out the settings that are not set on the resource itself. Earlier versions ignore it"""
+    """leave out the settings that are not set on the resource itself"""
     @_builtins.property
     def resources(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConfigResource]: ...
     def __init__(
@@ -3185,7 +3185,7 @@ class ListGroupsResponse(_message.Message):
     error_code: _builtins.int
     partition_count: _builtins.int
     empty_for_ms: _builtins.int
-    """as in the request; 0 from a broker that does not know that filter"""
+    """always 0"""
     @_builtins.property
     def groups(self) -> _containers.RepeatedCompositeFieldContainer[Global___ListedGroup]: ...
     @_builtins.property

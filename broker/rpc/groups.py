@@ -351,7 +351,6 @@ class GroupCalls(broker_pb2_grpc.BrokerServicer):
         return broker_pb2.ListGroupsResponse(
             error_code=error,
             served_partitions=sorted(served),
-            empty_for_ms=request.empty_for_ms,
             partition_count=0 if offsets_topic is None else len(offsets_topic.partitions),
             groups=[
                 broker_pb2.ListedGroup(

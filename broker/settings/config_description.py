@@ -51,7 +51,6 @@ from ...node.settings.kafka_names import PROTOCOL_MAP
 from ...node.settings.node_config import Address, ConfigDefinition, ConfigValues
 from ...node.settings.secret_settings import is_secret
 from ...node.settings.unsupported import Ignored, unsupported_for_groups
-from ...proto.config_sources import is_own_source
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import BrokerId
 from .derived_settings import controller_configs, derived_configs, protocol_map
@@ -77,6 +76,13 @@ _SCALED_WITH_MEMORY: Final = ("log.cleaner.dedupe.buffer.size", "queued.max.requ
 _CERTIFICATES: Final = ("ssl.keystore.certificate.chain", "ssl.truststore.certificates")
 """They are no secrets, but Kafka hides them."""
 _GROUP_KEYS_BY_SYNONYM: Final = {key.broker_synonym: name for name, key in GROUP_CONFIG_KEYS.items()}
+_OWN_SOURCES: Final[Mapping[int, ConfigSource]] = {
+    CONFIG_RESOURCE_TOPIC: ConfigSource.TOPIC,
+    CONFIG_RESOURCE_BROKER: ConfigSource.BROKER,
+    CONFIG_RESOURCE_BROKER_LOGGER: ConfigSource.LOGGER,
+    CONFIG_RESOURCE_GROUP: ConfigSource.GROUP,
+}
+"""The source of the values that are set on a resource itself."""
 _INT_MAX: Final = 2**31 - 1
 
 
@@ -126,7 +132,9 @@ class ConfigDescriber:
         else:
             configs = ()  # Klamm has no subscriptions to client metrics
         if only_own:
-            configs = [config for config in configs if is_own_source(config.source.name, resource_type, name)]
+            is_cluster = resource_type == CONFIG_RESOURCE_BROKER and not name
+            own_source = ConfigSource.CLUSTER if is_cluster else _OWN_SOURCES.get(resource_type)
+            configs = [config for config in configs if config.source is own_source]
         return DescribedResource(configs=[config for config in configs if not keys or config.name in keys])
 
     def names(self, image: MetadataImage, resource_type: int, brokers: Iterable[BrokerId]) -> list[str]:

@@ -78,7 +78,7 @@ def _deleting(config: BrokerConfig) -> dict[str, str]:
 def _data_entries(config: BrokerConfig) -> dict[str, str]:
     values = values_of(config)
     names = ["log.cleaner.enable", "group.share.delivery.count.limit", "group.share.max.delivery.count.limit"]
-    # Older controllers would refuse this as a deleting setting. Older brokers lack it, so its default is left out.
+    # The previous release leaves its default out, so the status would report a difference during an upgrade.
     if config.log_cleaner.tombstone_hold_ms != LogCleanerConfig().tombstone_hold_ms:
         names.append("log.cleaner.tombstone.hold.ms")
     entries = {DATA + name: text_of(values[name]) for name in names}

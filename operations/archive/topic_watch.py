@@ -27,22 +27,14 @@ class TopicWatch:
 
     @property
     def _broker_id(self) -> int | None:
-        return self.cut.broker_id if self.cut is not None and self.cut.HasField("broker_id") else None
+        return None if self.cut is None else self.cut.broker_id
 
     async def list_topics(self) -> list[TopicInfo]:
-        """Returns the topics of the cluster. Of those in the cut, it lacks only the ones that were deleted since.
-
-        :raises KafkaError: that cannot be ensured, so a backup would leave out records of the cut
-        """
+        """Returns the topics of the cluster. Of those in the cut, it lacks only the ones that were deleted since."""
         topics = await self.admin.describe_topics()
         listed = {(topic.topic_id.bytes, info.partition) for topic in topics for info in topic.partitions}
         if self.cut is None or all((log.topic_id, log.partition) in listed for log in self.cut.partitions):
             return topics
-        if self._broker_id is None:  # during an upgrade
-            raise KafkaError(
-                "nothing was copied, because a topic has just been deleted, or a broker does not know a new topic or "
-                "partition yet; run the backup again"
-            )
         return await self.admin.describe_topics(broker_id=self._broker_id)
 
     async def is_deleted(self, topic: TopicInfo) -> bool:

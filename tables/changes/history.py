@@ -110,7 +110,7 @@ def _renamed(old: Layout, new: Layout) -> Iterator[tuple[str, str]]:
 
 
 def _have_same_type(old: Layout, old_name: str, new: Layout, new_name: str) -> bool:
-    is_same_kind = not (old.types and new.types) or old.types[old_name] == new.types[new_name]
+    is_same_kind = old_name not in old.types or new_name not in new.types or old.types[old_name] == new.types[new_name]
     return is_same_kind and old.columns[old_name] == new.columns[new_name]
 
 

@@ -40,7 +40,7 @@ _HAS_TEXT_ROWS: Final = "klamm.text-rows"
 _KEY_FIELDS: Final = "klamm.key-fields"
 _DATABASE_LAYOUT: Final = "klamm.database-layout"
 _DATABASE_DETAILS: Final = "klamm.database-layout-details"
-"""The fields of a `Layout` after the first three. Earlier versions can read only those."""
+"""The fields of a `Layout` after the first three. A table from before this property lacks them."""
 _INFERRED_FIELDS: Final = "klamm.inferred-fields"
 _OWN: Final = os.urandom(16).hex()
 """The decoder's prefix. No field begins with it, so `_with_table_names` can tell the fields from the own columns."""
@@ -314,11 +314,8 @@ def has_had_fields(table: SinkTable) -> bool:
 
 
 def _stored_layout(layout: str, details: str | None) -> Layout:
-    """Returns a table's layout. Earlier versions do not update the details, so those may be of another one."""
     time_ms, offset, columns = json.loads(layout)
     types, position = json.loads(details) if details else ({}, None)
-    if types.keys() != columns.keys():
-        return Layout(time_ms, offset, columns, {}, None)
     return Layout(time_ms, offset, columns, types, position)
 
 

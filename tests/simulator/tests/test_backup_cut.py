@@ -292,17 +292,11 @@ def test_a_backup_of_some_topics_does_not_leave_others_at_an_earlier_cut(tmp_pat
     run(tmp_path, test)
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
 @pytest.mark.parametrize("new", ["topic", "partition"])
 def test_a_backup_does_not_trust_a_list_of_topics_that_is_older_than_its_cut(
-    new: str, is_upgraded: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    new: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     describe_topics = AsyncAdmin.describe_topics
-
-    async def cut_of_an_older_broker(admin: AsyncAdmin) -> Any:
-        cut = await take_cut(admin)
-        cut.ClearField("broker_id")
-        return cut
 
     async def test(me: Operator) -> None:
         async def ask_a_slow_broker(admin: AsyncAdmin, *names: Any, broker_id: int | None = None) -> Any:
@@ -314,14 +308,8 @@ def test_a_backup_does_not_trust_a_list_of_topics_that_is_older_than_its_cut(
         stale = [orders] if new == "topic" else [invoices._replace(partitions=invoices.partitions[:2]), orders]
         monkeypatch.setattr(AsyncAdmin, "describe_topics", ask_a_slow_broker)
 
-        if is_upgraded:
-            assert (await back_up(tmp_path, **me.settings)).skipped == []
-            assert values_in(tmp_path, INVOICES[2]) == [b"0"]
-        else:
-            monkeypatch.setattr(backup, "take_cut", cut_of_an_older_broker)
-            with pytest.raises(KafkaError, match="run the backup again"):
-                await back_up(tmp_path, **me.settings)
-            assert Archive(tmp_path).read() is None
+        assert (await back_up(tmp_path, **me.settings)).skipped == []
+        assert values_in(tmp_path, INVOICES[2]) == [b"0"]
 
     run(tmp_path, test)
 

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from harness.fake_broker import FakeCluster
-from klamm.client import Admin, AsyncAdmin, ConfigResource, NewTopic
+from klamm.client import Admin, AsyncAdmin, NewTopic
 from klamm.proto.errors import (
     IllegalStateError,
     NodeNotReadyError,
@@ -116,12 +116,3 @@ def test_methods_of_both_clients_can_be_pickled() -> None:
         for name in ("create_topics", "list_consumer_groups", "list_offsets"):
             method = getattr(client, name)
             assert pickle.loads(pickle.dumps(method)) is method  # noqa: S301
-
-
-async def test_only_own_settings_are_returned_although_a_broker_sends_all() -> None:
-    async def body(_: FakeCluster, admin: AsyncAdmin) -> None:
-        topic = ConfigResource("TOPIC", "orders")
-        assert [entry.source for entry in (await admin.describe_configs([topic]))[topic]] == ["DEFAULT"]
-        assert await admin.describe_configs([topic], only_own=True) == {topic: []}
-
-    await run(body)
