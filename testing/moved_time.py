@@ -49,8 +49,8 @@ class MovedTime:
 
         Sessions end for members whose connection is closed, or whose requests a fault holds; healthy members stay.
         Transactions time out, retention deletes, compaction runs, and offsets, transactional ids and producer ids
-        expire. Locks and pauses of share groups end, and delayed records become due. What is written afterwards has its
-        real age. The timers in clients do not move. Several advances add up.
+        expire. Locks and pauses of share groups end, groups stop holding tombstones, and delayed records become
+        due. What is written afterwards has its real age. The timers in clients do not move. Several advances add up.
 
         Just after a group's coordinator has changed, it waits for the members' next heartbeats, and for up to 7 s if
         one is dead.

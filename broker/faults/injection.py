@@ -58,6 +58,7 @@ class FaultInjection:
             transactions=components.transactions.coordinator,
             share_manager=components.share_manager,
             job_retention=components.job_retention,
+            tombstone_holds=components.tombstone_holds,
             movers=components.movers,
             is_connected=components.is_connected,
             bucket=bucket,

@@ -35,6 +35,11 @@ class TombstoneHolds:
         self._image = image
         self._clock = clock
         self._held: dict[TopicIdPartition, int] = {}  # the partitions that may have a notice, with `hold_ms`
+        self._first_stored_since: Callable[[int], int] = lambda since_ms: since_ms
+
+    def age_commits(self, first_stored_since: Callable[[int], int]) -> None:
+        """Makes commits and records older than the clock says. Test clusters use this."""
+        self._first_stored_since = first_stored_since
 
     async def passed_below(self, key: TopicIdPartition, hold_ms: int) -> int:
         """See `PassedBelow`. It also tells the replica of that group, for its notice."""
@@ -43,7 +48,7 @@ class TombstoneHolds:
             return 0
         if is_internal_topic(partition.topic):
             return NO_LIMIT
-        since_ms = max(self._clock.wall_ms() - hold_ms, 0)
+        since_ms = self._first_stored_since(max(self._clock.wall_ms() - hold_ms, 0))
         asked = partition_request(key, timestamp=since_ms, recent_offset=_recent_offset(partition.log, since_ms))
         request = ShareStateRequest(kind=ShareStateRequest.SLOWEST, partitions=[asked])
         if (responses := await ask_coordinators(self._ask, self._image(), request)) is None:

@@ -82,6 +82,11 @@ class Advances:
         """Returns the time added to something with the timestamp `stored_ms`, such as a committed offset."""
         return sum(advance.duration_ms for advance in self._all if stored_ms <= (advance.stored_by_ms or -1))
 
+    def first_stored_since(self, since_ms: int) -> int:
+        """Returns the earliest timestamp that is not before `since_ms`, even if it counts as older by `for_stored`."""
+        ends = (advance.stored_by_ms + 1 for advance in self._all if advance.stored_by_ms is not None)
+        return min(max(start_ms, since_ms + self.for_stored(start_ms)) for start_ms in (0, *ends))
+
     def of_log(self, log: str) -> list[AgedPart]:
         """Returns the parts of a log that were aged, the longest and youngest first."""
         parts: list[AgedPart] = []

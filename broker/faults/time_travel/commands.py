@@ -31,6 +31,7 @@ from ...replication.replica_manager import ReplicaManager
 from ...settings.config import BrokerConfig
 from ...shares.job_retention import JobRetention
 from ...shares.partition_manager import SharePartitionManager
+from ...shares.tombstone_holds import TombstoneHolds
 from ...transactions.coordinator import TransactionCoordinator
 from ...transactions.metadata import TransactionMetadata
 from .advances import Advance, Advances, added_below
@@ -63,6 +64,7 @@ class TimeCommands:
         transactions: TransactionCoordinator,
         share_manager: SharePartitionManager,
         job_retention: JobRetention,
+        tombstone_holds: TombstoneHolds,
         movers: Movers,
         is_connected: Callable[[int], bool],
         bucket: BucketCommands | None,
@@ -76,6 +78,7 @@ class TimeCommands:
         self._clients = Clients(is_connected, agent.held_requests)
         self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
         self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, job_retention, bucket)
+        tombstone_holds.age_commits(self._files.advances.first_stored_since)
         self._shares = ShareTimeTravel(share_manager)
         self._delays = DelayTimeTravel(movers, self._files.advances)
         self._one_at_a_time = asyncio.Lock()

@@ -40,6 +40,14 @@ def test_only_later_advances_count(before_ms: int, member: int, transaction: int
     assert (ADVANCES.for_transaction(since_ms), ADVANCES.for_stored(since_ms)) == (transaction, stored)
 
 
+@pytest.mark.parametrize("age_ms", [0, 5, 100, 305, 312, 500, 817, 819, 2_000])
+def test_the_first_timestamp_of_an_age_counts_the_advances(age_ms: int) -> None:
+    young = (
+        time_ms for time_ms in range(NOW - 3_000, NOW + 1) if NOW - time_ms + ADVANCES.for_stored(time_ms) <= age_ms
+    )
+    assert ADVANCES.first_stored_since(NOW - age_ms) == min(young)
+
+
 @pytest.mark.parametrize(
     ("segments", "config", "expected"),
     [
