@@ -126,8 +126,10 @@ class ClientPartitions:
                 continue
             refusal = self.produce_error(batch.topic, transaction, is_tool)
             if refusal is None:
+                refusal = transaction_error(batch.records, transaction)
                 is_copy = len(batch.records) >= HEADER_SIZE and batch.records[_FLAGS_POSITION - 1] << 8 & RETRY_FLAG > 0
-                refusal = transaction_error(batch.records, transaction) or (_FORGED_COPY if is_copy else None)
+                if is_copy and refusal is None and not self._may_restore_retries(batch.topic):
+                    refusal = _FORGED_COPY
             if refusal is None and is_tool and batch.topic in INTERNAL_TOPICS:
                 refusal = _internal_batch_error(batch.records)
             if refusal is None:
@@ -174,6 +176,11 @@ class ClientPartitions:
         ):
             return None
         return ProduceOutcome(ErrorCode.INVALID_TOPIC_EXCEPTION, f"Cannot append to internal topic {topic}")
+
+    def _may_restore_retries(self, topic: str) -> bool:
+        """A restore schedules waiting retries again. It needs this permission to copy the topic's own records too."""
+        is_inbox = target_of(self._replicas.partitions.image, topic) is not None
+        return is_inbox and self._client.may(Operation.ALTER, ResourceType.CLUSTER)
 
     def _delay_error(self, topic: str) -> ProduceOutcome | None:
         """Refuses records for a ladder, and for an inbox that is full or whose records would not be delivered."""
@@ -251,9 +258,9 @@ class ClientPartitions:
         """Is like `wait_for_records`, but waits only for records that are already in the log."""
         return self._replicas.reader.wait_for_disk(fetch, outcomes)
 
-    def read_ahead(self, fetch: Fetch) -> Awaitable[None]:
-        """Has a thread read what the next `read` would defer."""
-        return self._replicas.reader.read_ahead(fetch, self.read(fetch))
+    def read_ahead(self, fetch: Fetch, outcomes: Sequence[FetchOutcome]) -> Awaitable[None]:
+        """Discards the outcomes of a `read`, and has a thread read what the next one would defer."""
+        return self._replicas.reader.read_ahead(fetch, outcomes)
 
     def new_positions(self) -> FetchPositions:
         """Returns the state for a new fetch stream."""

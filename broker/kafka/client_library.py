@@ -140,9 +140,15 @@ CLIENT_CASES: Final = (
         name="empty-batches",
         library="kafka-go",
         versions="0.4",
-        file="broker/log/views/consumer_read.py",
-        what="Consumers do not get the empty batches that compaction leaves; it would ask for them forever.",
-        evidence=Evidence.REPLAY,
+        file="broker/replication/gaps.py",
+        what="Consumers get no empty batches. It would panic at two in a row, and start again at offset 1 after one.",
+    ),
+    ClientCase(
+        name="no-closing-marker",
+        library="kafka-go",
+        versions="0.4",
+        file="broker/kafka/handlers/fetch.py",
+        what="Fetch version 10 gets no closing marker at the end of a log. It would hand that to the program.",
     ),
     ClientCase(
         name="join-of-replaced-group",

@@ -36,6 +36,7 @@ from .bucket_view import BucketView
 from .coordinated_compaction import CoordinatedCompaction
 from .epoch_state import EpochState
 from .follower_replica import Checks, FollowerReplica
+from .gaps import KnownGaps
 from .guard import GuardWork, ReplicaGuard
 from .leader_replica import LeaderHost, LeaderReplica, PartitionKey
 from .problems import ReplicaProblems
@@ -120,6 +121,7 @@ class Partition:
         self.preferred_leader: BrokerId | None = None
 
         self.bucket: Final = BucketView(log)
+        self.gaps: Final = KnownGaps()
         self._guard: ReplicaGuard | None = ReplicaGuard(self)  # these two are None after `release`
         self._compaction: CoordinatedCompaction | None = CoordinatedCompaction(self)
 

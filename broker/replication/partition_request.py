@@ -6,6 +6,7 @@ dataclasses, because those take three times as long to create. Pure.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Final
 
 from ...base.clock import Clock
@@ -85,6 +86,14 @@ class PartitionFetch:
     last_fetched_epoch: Final[LeaderEpoch | None] = None  # set: report where the logs diverge (KIP-320)
 
 
+class Gaps(Enum):
+    """What a fetch gets for the offsets that have nothing for readers (`gaps.py`)."""
+
+    STORED = auto()  # the batches that the log has there
+    CLOSED = auto()  # nothing, but a closing marker at the end of the log
+    OPEN = auto()  # nothing
+
+
 @dataclass(slots=True)
 class Fetch:
     """A request for several partitions, the most important first."""
@@ -107,6 +116,7 @@ class Fetch:
     caught_up: Final[dict[int, Any]] = field(default_factory=dict)
     min_one_batch: Final[bool] = True  # the first batch is read even if it is larger than `max_bytes`
     reads: Final[DeferredReads] = field(default_factory=DeferredReads)  # what a thread must read, or has read
+    gaps: Final[Gaps] = Gaps.STORED
 
 
 def end_of(records: Buffer) -> int:
@@ -135,6 +145,7 @@ class FetchOutcome:
     lacks_memory: Final[bool] = False  # for the next batch, which is large (`large_responses.py`)
     is_downloading: Final[bool] = False  # the records are on their way from the bucket
     deferred_bytes: Final[int] = 0  # a thread must read this much first (`log/reading/deferred_reads.py`)
+    is_in_gap: Final[bool] = False  # the read has passed a part of a long gap, and the next one goes on from there
 
     def without_records(self) -> FetchOutcome:
         """Returns the outcome for a client that has exceeded its quota."""

@@ -111,6 +111,10 @@ class RecordBatchHeader:
     def is_control(self) -> bool:
         return bool(self.attributes & CONTROL_FLAG)
 
+    @property
+    def has_retries(self) -> bool:
+        return bool(self.attributes & RETRY_FLAG)
+
 
 _AFTER_LENGTH: Final = attrgetter(*RecordBatchHeader.__match_args__[2:])
 

@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.open_transactions import AbortedTransaction
-from klamm.broker.log.views.consumer_read import read_for_consumer
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import batches
 from klamm.proto.records.codec import read_batch
@@ -45,7 +44,7 @@ def fetch_committed(
 ) -> tuple[list[CommittedRecord], int]:
     """One fetch. Returns the records, and the offset of the next one; that is `offset` if there is nothing to read."""
     end = log.last_stable_offset(log.log_end_offset if high_watermark is None else Offset(high_watermark))
-    data = bytes(read_for_consumer(log, Offset(offset), max_bytes=max_bytes, end_offset=end)) if offset < end else b""
+    data = bytes(log.view(Offset(offset), max_bytes=max_bytes, end_offset=end)) if offset < end else b""
     next_offset = max((header.next_offset for _, header in batches(data)), default=offset)
     aborted = log.aborted_transactions(Offset(offset), Offset(next_offset))
     return list(committed_records(data, aborted, offset)), next_offset

@@ -16,6 +16,7 @@ from ....proto.identifiers import Offset
 from ....proto.records.batch import LOG_APPEND_TIME_FLAG, RecordBatchHeader, batches
 from ....proto.records.compression import records_of
 from ....proto.records.scan import read_varint, scan_records
+from ....proto.records.visibility import is_for_readers
 from ..errors import LogCorruptError
 from ..partition_log import PartitionLog
 
@@ -161,6 +162,7 @@ def _record_entries(
 
     :raises CorruptRecordError: see `scan_records`.
     """
+    is_visible = is_for_readers(header, is_aborted=is_aborted)
     for start, end, delta, key, is_tombstone in scan_records(records, header.record_count):
         offset = header.base_offset + delta
         if not first_offset <= offset < end_offset:
@@ -171,7 +173,7 @@ def _record_entries(
         timestamp = header.max_timestamp if is_append_time else header.base_timestamp + timestamp_delta
         fields = _RECORD.pack(offset, header.partition_leader_epoch, header.producer_id, timestamp & _MASK, is_aborted)
         digest = _digest(fields + records[rest:end])
-        if key is None or is_aborted or header.is_control:
+        if key is None or not is_visible:
             yield offset, offset, digest, 0, pb.ROLE_DISPOSABLE
         else:
             yield offset, offset, digest, _digest(key), pb.ROLE_TOMBSTONE if is_tombstone else pb.ROLE_VALUE

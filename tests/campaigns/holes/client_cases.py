@@ -17,7 +17,8 @@ SWITCHES: Final = {
     "max-timestamp": ("set_create_time(changed, newest)", "pass"),
     "repeated-commit": ("bumps or (request.commits and state.is_commit)", "bumps"),
     "record-attributes": ("if data[position] > 0x7F:", "if False:"),
-    "empty-batches": ("if _EMPTY_LENGTH not in data:", "if True:"),
+    "empty-batches": ("if are_all_for_readers(stored):", "if True:"),
+    "no-closing-marker": ("context.api_version == _KAFKA_GO_VERSION", "False"),
     "join-of-replaced-group": (
         "ErrorCode.NONE, member.member_id, self.generation_id, self.protocol_type, protocol_name=name",
         "ErrorCode.REBALANCE_IN_PROGRESS, member.member_id",

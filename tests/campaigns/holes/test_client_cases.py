@@ -19,7 +19,6 @@ LIBRARIES = re.compile(r"librdkafka|kafka-python|aiokafka|franz-go|sarama|kafkaj
 ONLY_EXPLAIN = {
     "broker/faults/injection.py",
     INDEX,
-    "broker/kafka/handlers/shared/hidden_retries.py",
     "broker/kafka/route.py",
     "broker/kafka/stalled_producers.py",
     "broker/log/errors.py",

@@ -15,8 +15,7 @@ from harness.grpc_service import Call, grpc_service
 from harness.record_batches import record_batch
 from harness.three_replicas import NO_SYNCS, fetch, isolate, led, manager, partition, produce, replica, simulated, topic
 from harness.virtual_loop import VirtualLoop
-from klamm.broker.log.views.consumer_read import read_for_consumer
-from klamm.broker.replication import fetch as fetch_module
+from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partition_request import (
     PartitionFetch,
@@ -386,13 +385,14 @@ def test_a_fetch_that_waits_does_not_hold_what_it_has_read(monkeypatch: pytest.M
         """bytes have no weak references; a subclass has them."""
 
     read: list[ReferenceType[Records]] = []
+    view = PartitionLog.view
 
     def watched(*arguments: Any, **limits: Any) -> Records:
-        records = Records(read_for_consumer(*arguments, **limits))
+        records = Records(view(*arguments, **limits))
         read.append(ref(records))
         return records
 
-    monkeypatch.setattr(fetch_module, "read_for_consumer", watched)
+    monkeypatch.setattr(PartitionLog, "view", watched)
 
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
