@@ -59,7 +59,7 @@ def route_of(image: MetadataImage, name: str) -> Route:
 def retry_ladder(image: MetadataImage, name: str) -> TopicImage | None:
     """Returns the ladder for the released jobs of a topic.
 
-    A compacted one has none: a copy would replace a newer value.
+    A compacted one has none: a copy would outlive the newer value or the tombstone of its key.
     """
     try:
         route_of(image, name + LADDER_SUFFIX)

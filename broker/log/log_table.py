@@ -25,6 +25,8 @@ UNREPLICATED: Final = ReplicaLimits(is_leader=True, removable_below=NO_LIMIT)
 type LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]
 type PassedBelow = Callable[[TopicIdPartition, int], Awaitable[int]]
 """Returns the lowest offset of the groups that have committed in the given last milliseconds, or 0 if unknown."""
+type FinishedBelow = Callable[[TopicIdPartition], Awaitable[int]]
+"""Returns the offset below which all queues have finished their jobs, or 0 if unknown."""
 type OnEvent = Callable[[TopicIdPartition, LogEvent], None]
 
 
@@ -43,14 +45,20 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
         self._limits_of: LimitsOf | None = None
         self._on_event: OnEvent | None = None
         self._passed_below: PassedBelow | None = None
+        self._finished_below: FinishedBelow | None = None
 
     def attach_replicas(
-        self, limits_of: LimitsOf | None, on_event: OnEvent | None, passed_below: PassedBelow | None = None
+        self,
+        limits_of: LimitsOf | None,
+        on_event: OnEvent | None,
+        passed_below: PassedBelow | None = None,
+        finished_below: FinishedBelow | None = None,
     ) -> None:
         """Connects the logs to their replicas."""
         self._limits_of = limits_of
         self._on_event = on_event
         self._passed_below = passed_below
+        self._finished_below = finished_below
 
     @override
     def __getitem__(self, key: TopicIdPartition) -> PartitionLog:
@@ -107,6 +115,10 @@ class LogTable(Mapping[TopicIdPartition, PartitionLog]):
     async def passed_below(self, log: PartitionLog, hold_ms: int) -> int:
         """Returns the offset below which the groups have read the tombstones of this log; see `PassedBelow`."""
         return NO_LIMIT if self._passed_below is None else await self._passed_below(key_of_log(log), hold_ms)
+
+    async def finished_below(self, log: PartitionLog) -> int:
+        """Returns the offset below which no queue needs the retries in this log; see `FinishedBelow`."""
+        return 0 if self._finished_below is None else await self._finished_below(key_of_log(log))
 
     def report(self, log: PartitionLog, event: LogEvent) -> None:
         """Tells the replica of this log what has happened to it."""

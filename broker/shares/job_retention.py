@@ -9,15 +9,15 @@ This only moves the start of a partition. The segments and objects below it are 
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from ...base.background import keep_running
 from ...node.clocks.confirmed_clock import confirmed_wall_ms
 from ...node.process.time_slice import TimeSlice
 from ...proto.errors import KafkaStorageError
-from ...proto.identifiers import Offset
-from ...proto.share_state_pb2 import ShareStateRequest
+from ...proto.identifiers import Offset, TopicIdPartition
+from ...proto.share_state_pb2 import SharePartitionResponse, ShareStateRequest
 from ..log.errors import CorruptFileError
 from ..log.upkeep import log_retention
 from .snapshot_codec import decode_snapshot
@@ -143,21 +143,37 @@ class JobRetention:
             for index, asked in enumerate(request.partitions):
                 partition, leader, end = led[partition_of(asked)]
                 if partition.leader is leader and _is_led(partition):
-                    starts = (start for response in responses for start in response.partitions[index].starts)
-                    finished[partition] = Offset(min([end, *(_first_unfinished(partition, start) for start in starts)]))
+                    answers = (response.partitions[index] for response in responses)
+                    finished[partition] = _finished_below(partition, end, answers)
         return finished
+
+    async def finished_in_replica(self, key: TopicIdPartition) -> int:
+        """See `FinishedBelow`. Each replica compacts by itself, so followers ask too."""
+        partition = self._partitions.by_id(key)
+        if partition is None:
+            return 0
+        history = partition.leader_epoch, partition.log.truncations
+        end = partition.high_watermark
+        request = ShareStateRequest(kind=ShareStateRequest.UNFINISHED, partitions=[partition_request(key)])
+        responses = await ask_coordinators(self._ask, self._image(), request)
+        if responses is None or partition.closed or history != (partition.leader_epoch, partition.log.truncations):
+            return 0
+        return _finished_below(partition, end, (response.partitions[0] for response in responses))
 
 
 def _is_led(partition: Partition) -> bool:
     return partition.leader is not None and partition.log.failure is None and not partition.log.closed
 
 
+def _finished_below(partition: Partition, end: Offset, answers: Iterable[SharePartitionResponse]) -> Offset:
+    return Offset(min([end, *(_first_unfinished(partition, start) for answer in answers for start in answer.starts)]))
+
+
 def _first_unfinished(partition: Partition, start: bytes) -> int:
     """Returns a group's start offset. After an unclean election, new jobs can have the offsets of finished ones."""
     from .leased_state import end_of_known_records, may_know_lost_records
 
-    assert partition.leader is not None
     snapshot = decode_snapshot(start)
-    if may_know_lost_records(snapshot, partition.leader.leader_epoch):
+    if partition.leader_epoch is None or may_know_lost_records(snapshot, partition.leader_epoch):
         return min(snapshot.start_offset, end_of_known_records(partition, snapshot))
     return snapshot.start_offset

@@ -28,7 +28,7 @@ from ..folder.set_aside import SetAsideReason
 from ..folder.short_logs import ShortLog
 from ..formats.folder_names import is_partition_folder
 from ..log_config import LogConfig
-from ..log_table import LimitsOf, OnEvent, PassedBelow
+from ..log_table import FinishedBelow, LimitsOf, OnEvent, PassedBelow
 from ..partition_log import PartitionLog
 from ..storage.disk_gauge import DiskGauge
 from ..storage.log_events import LogEvent, LogFailed
@@ -300,6 +300,7 @@ class LogDirs:
         limits_of: LimitsOf | None = None,
         on_event: OnEvent | None = None,
         passed_below: PassedBelow | None = None,
+        finished_below: FinishedBelow | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
         def report(key: TopicIdPartition, event: LogEvent) -> None:
@@ -310,7 +311,12 @@ class LogDirs:
 
         for manager in self.working:
             manager.start(
-                high_watermark_of, limits_of=limits_of, on_event=report, passed_below=passed_below, on_fatal=on_fatal
+                high_watermark_of,
+                limits_of=limits_of,
+                on_event=report,
+                passed_below=passed_below,
+                finished_below=finished_below,
+                on_fatal=on_fatal,
             )
         if self.has_several:
             self._tasks = [keep_running(partial(self._watch, manager), name="disk-probe") for manager in self.working]

@@ -31,7 +31,7 @@ from ..formats.text_files import (
     write_clean_shutdown,
 )
 from ..log_config import UNKNOWN_CONFIG, LogConfig
-from ..log_table import LimitsOf, LogTable, OnEvent, PassedBelow
+from ..log_table import FinishedBelow, LimitsOf, LogTable, OnEvent, PassedBelow
 from ..partition_log import PartitionLog
 from ..recovery.loader import LogPlace
 from ..recovery.log_files import placeholder_id
@@ -498,6 +498,7 @@ class LogManager:
         limits_of: LimitsOf | None = None,
         on_event: OnEvent | None = None,
         passed_below: PassedBelow | None = None,
+        finished_below: FinishedBelow | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
         """Starts the background work on the running event loop: flushes, checkpoints, retention, file removal.
@@ -506,7 +507,7 @@ class LogManager:
         has ended the background work; the process must end then.
         """
         self.logs.high_watermarks.attach_replicas(high_watermark_of)
-        self.logs.attach_replicas(limits_of, on_event, passed_below)
+        self.logs.attach_replicas(limits_of, on_event, passed_below, finished_below)
         self._events.deliver_to(None if on_event is None else self._report)
         self.disk.measure()
         self.syncer.start()

@@ -56,7 +56,7 @@ def find_errors(records: bytes, header: RecordBatchHeader, config: TopicConfig, 
     """
     if header.attributes & DELETE_HORIZON_FLAG:
         raise InvalidRecordError("clients cannot set the delete horizon of a batch")
-    needs_key = config.compacted
+    needs_key = config.compacted and not header.has_retries  # the topic may have become compacted while they waited
     keeps_time = not config.log_append_time
     sets_append_time = config.log_append_time and bool(header.attributes & LOG_APPEND_TIME_FLAG)
     oldest_ms = wall_ms - config.message_timestamp_before_max_ms

@@ -10,6 +10,9 @@ delete.retention.ms after the batch was first cleaned. This delete horizon is wr
 base timestamp, with a flag that says so. It stays longer if some replica is not compacted past it, or some group has
 not read it (rule 41). A batch without records stays, empty, if the state of a producer depends on it.
 `transaction_filter.py` says what happens to transactions.
+
+The retries of a queue's jobs are no records for readers. So they replace nothing, and nothing replaces them. They stay
+until the queues have finished them (rule 52).
 """
 
 from collections.abc import Callable, Mapping
@@ -47,10 +50,15 @@ class CleaningRules(NamedTuple):
     removable_below: int = _INT64_MAX  # all replicas are compacted up to here
     expired_below: int = 0  # a test has aged the batches below this offset past their delete horizon
     passed_below: int | None = _INT64_MAX  # all groups have read the tombstones below it; None: not asked yet
+    finished_below: int | None = 0  # all queues have finished the retries below it; None: not asked yet
 
 
 class TombstonesDue(Exception):
     """A tombstone would go, but the rules do not say how far the groups are. Ask them, and try again."""
+
+
+class RetriesMet(Exception):
+    """The log has retries, but the rules do not say how far the queues are. Ask them, and try again."""
 
 
 class Cleaned(NamedTuple):
@@ -103,6 +111,11 @@ def filter_batch(batch: bytes, header: RecordBatchHeader, rules: CleaningRules) 
     count = header.record_count
     if header.is_control or header.base_offset >= rules.offsets.end_offset:
         return Cleaned(batch, count, count, 0)
+    if header.has_retries:
+        if rules.finished_below is None:
+            raise RetriesMet
+        is_finished = header.next_offset <= rules.finished_below
+        return without_records(header, rules) if is_finished else Cleaned(batch, count, count, 0)
     if rules.offsets.are_all_replaced(header.base_offset, header.next_offset):
         return without_records(header, rules)
     kept = _choose(records_of(batch, header), header, rules)

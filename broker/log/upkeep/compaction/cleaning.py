@@ -24,6 +24,7 @@ from .....proto.records.batch import (
     empty_batch,
     parse_header,
 )
+from .....proto.records.visibility import is_for_readers
 from ...errors import CorruptFileError
 from ...formats.epoch_cache import EpochCache
 from ...formats.file_names import CLEANED_SUFFIX
@@ -245,8 +246,8 @@ class Cleaning:
     def map_offsets(
         self, sources: Sequence[SourceFile], start_offset: int, end_offset: int, size_bytes: int
     ) -> OffsetMap:
-        """Maps each key to its latest offset, from `start_offset` to `end_offset` or until the map is full. Records of
-        aborted transactions do not count.
+        """Maps each key to its latest offset, from `start_offset` to `end_offset` or until the map is full. Only
+        records for readers count.
 
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
@@ -259,14 +260,14 @@ class Cleaning:
                     continue
                 if header.base_offset >= end_offset:
                     break
+                is_aborted = False
                 if header.is_control:
                     offsets.unmarked.discard(header.producer_id)
-                    continue
-                if header.attributes & TRANSACTIONAL_FLAG:
-                    if aborted.marker_offset(header.producer_id, header.base_offset) is not None:
-                        continue
-                    offsets.unmarked.add(header.producer_id)
-                if not map_batch(batch, header, offsets, self._pause):
+                elif header.attributes & TRANSACTIONAL_FLAG:
+                    is_aborted = aborted.marker_offset(header.producer_id, header.base_offset) is not None
+                    if not is_aborted:
+                        offsets.unmarked.add(header.producer_id)
+                if is_for_readers(header, is_aborted=is_aborted) and not map_batch(batch, header, offsets, self._pause):
                     return offsets
         offsets.end_at(end_offset)
         return offsets
@@ -279,12 +280,14 @@ class Cleaning:
         transactions: TransactionFilter,
         room_bytes: int = NO_LIMIT,
         passed_below: int | None = NO_LIMIT,
+        finished_below: int | None = 0,
     ) -> CleanedBytes:
         """Writes the remaining records of these segments into a new, synced segment with temporary names.
 
         `transactions` is the same object for all segments of the log, beginning with the first.
 
         :raises TombstonesDue: `passed_below` is None, and is needed. `transactions` is then of no further use.
+        :raises RetriesMet: the same for `finished_below`.
         :raises OutOfRoom: the new segment would be larger than `room_bytes`.
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
@@ -299,6 +302,7 @@ class Cleaning:
             self._removable_below,
             self._expired_below,
             passed_below,
+            finished_below,
         )
         pool = DescriptorPool(1)  # the pool of the log belongs to the event loop
         base_offset = sources[0].base_offset

@@ -299,7 +299,7 @@ class LogCleaner:
         """
         # Imported when first needed, and in a thread: loading the record codec would block the event loop too long.
         await asyncio.to_thread(import_module, ".cleaning", __package__)
-        from .batch_filter import TombstonesDue
+        from .batch_filter import RetriesMet, TombstonesDue
         from .cleaning import Cleaning, CleaningAborted, DamageMet, OutOfRoom, Pace, ProducerNeeds, SourceFile
         from .transaction_filter import TransactionFilter
 
@@ -358,6 +358,7 @@ class LogCleaner:
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
             log.compaction.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
             lacked_room = None
+            finished_below: int | None = None
             passed_below = None if self._config.tombstone_hold_ms else NO_LIMIT
             for group in (
                 [[segment] for _, segment in wanted] if log.disk.is_full else group_segments(wanted, log.config)
@@ -368,12 +369,16 @@ class LogCleaner:
                 clean = partial(cleaning.clean, run, offsets, needs)
                 before = transactions.copy()
                 try:
-                    try:
-                        written = await to_the_end(asyncio.to_thread(clean, transactions, room, passed_below))
-                    except TombstonesDue:
-                        transactions = before
-                        passed_below = await self._logs.passed_below(log, self._config.tombstone_hold_ms)
-                        written = await to_the_end(asyncio.to_thread(clean, transactions, room, passed_below))
+                    while True:  # the groups are asked only if their answer is needed, and at most once
+                        try:
+                            cleaning_group = asyncio.to_thread(clean, transactions, room, passed_below, finished_below)
+                            written = await to_the_end(cleaning_group)
+                            break
+                        except TombstonesDue:
+                            passed_below = await self._logs.passed_below(log, self._config.tombstone_hold_ms)
+                        except RetriesMet:
+                            finished_below = await self._logs.finished_below(log)
+                        transactions = before.copy()
                 except OutOfRoom:
                     lacked_room = room
                     if aborted:  # a later segment would lose the index by which this one's aborted records are known
