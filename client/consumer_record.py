@@ -1,7 +1,7 @@
 """The record that consumers return. Pure."""
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final, Generic, TypeVar, override  # noqa: TID251
+from typing import Any, ClassVar, Final, Generic, TypeVar, override  # noqa: TID251, override
 
 # The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
 V_co = TypeVar("V_co", default=Any, covariant=True)
@@ -145,3 +145,13 @@ def headers_size(headers: list[tuple[str, bytes | None]]) -> int:
 
 def _as_tuple(other: Any) -> Any:
     return other._values() if isinstance(other, ConsumerRecord) else other
+
+
+class RetryRecord(ConsumerRecord):
+    """The retry of a queue's job. Only a consumer with `WITH_RETRIES` returns these."""
+
+    __slots__ = ()
+
+    @override
+    def _replace(self, **changes: Any) -> RetryRecord:
+        return RetryRecord(*super()._replace(**changes))

@@ -17,7 +17,9 @@ from uuid import UUID
 from ...proto.errors import CorruptRecordError, KafkaError, OffsetOutOfRangeError
 from ...proto.identifiers import TopicPartition
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import CONTROL_FLAG, RETRY_FLAG, RecordBatchHeader, batches
+from ...proto.records.batch import RecordBatchHeader, batches
+from ...proto.records.visibility import is_for_readers
+from ..consumer_record import RetryRecord
 from ..structs import EARLIEST, ConsumerRecord
 from .origin import Origin
 
@@ -78,7 +80,7 @@ class PartitionPosition:
 
     def __init__(self, topic_partition: TopicPartition, *, reset: int | None, with_retries: bool = False) -> None:
         self.topic_partition = topic_partition
-        self._skipped_flags = CONTROL_FLAG if with_retries else CONTROL_FLAG | RETRY_FLAG
+        self._with_retries = with_retries
         self.position: int | None = None
         self.position_epoch: int | None = None  # the leader epoch of the record before `position`, if known
         # Where reading continues after an aborted transaction: at the last committed offset, or where it began after an
@@ -330,7 +332,7 @@ class PartitionPosition:
             for _, header in batches(chunk.data, chunk.opened_at):
                 if header.next_offset <= place.offset:
                     continue
-                if not header.attributes & self._skipped_flags:
+                if is_for_readers(header, with_retries=self._with_retries):
                     return place
                 place = Checkpoint(header.next_offset, _known_epoch(header))
         return place
@@ -393,6 +395,7 @@ class PartitionPosition:
             if batch is None:
                 break
             assert self.position is not None
+            earlier_count = len(taken)
             try:
                 has_ended = reader.read(batch, self.position, taken, records_max)
             except reader.errors as error:
@@ -400,6 +403,9 @@ class PartitionPosition:
                     self.position = taken[-1].offset + 1
                 self._damaged(batch.header, str(error))
                 break
+            finally:
+                if self._with_retries and batch.header.has_retries:
+                    taken[earlier_count:] = [RetryRecord(*record) for record in taken[earlier_count:]]
             self.position = batch.header.next_offset if has_ended else taken[-1].offset + 1
             self.position_epoch = batch.leader_epoch
             self._batch = None if has_ended else batch
@@ -426,7 +432,7 @@ class PartitionPosition:
                 is_aborted = chunk.aborted is not None and chunk.aborted.include(chunk.data, position, header)
                 if not is_new:
                     continue
-                if header.attributes & self._skipped_flags or is_aborted:
+                if not is_for_readers(header, is_aborted=is_aborted, with_retries=self._with_retries):
                     self.position = header.next_offset
                     self.position_epoch = _known_epoch(header)
                     continue

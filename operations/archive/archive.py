@@ -15,13 +15,13 @@ from typing import Any, Final
 from ...base.operating_system import lock_file, sync_fully
 from ...base.text_files import read_text
 from ...client.admin.security import StoredCredential
+from ...client.consumer_record import RetryRecord
 from ...client.structs import ConsumerRecord
 from ...proto.errors import KafkaConfigurationError, KafkaError
 from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.records.batch import (
     HEADER_SIZE,
     OFFSET_DELTA_MAX,
-    RETRY_FLAG,
     RecordBatchHeader,
     batches,
     check_batch,
@@ -38,7 +38,7 @@ from ...proto.records.codec import (
 )
 from .confinement import check_plain, check_tree
 from .manifest import ArchivedTopic, Damage, Manifest, manifest_text, read_manifest
-from .retries import RetryRecord, Run, with_retry_flag
+from .retries import Run, runs_by_headers, with_retry_flag
 from .scan import DamagedPart, IntactBatch, belongs_to, scan_file
 
 MANIFEST: Final = "cluster.json"
@@ -207,10 +207,15 @@ class Archive:
             start = min([start, *(int(path.stem) for path in files.files())])
         return range(start, end)
 
+    def scheduled_runs(self, ladder: ArchivedTopic) -> Iterator[Run]:
+        """Yields the delayed records and the retries that were waiting."""
+        for run in self.partition_of(ladder, 0).runs(0):
+            yield from runs_by_headers(run.records) if ladder.has_unmarked_retries else [run]
+
     def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
         """Deletes the files of a ladder that begin below this offset, after `save` has taken them off the manifest."""
         ends = {name: end for name, end in topic.file_ends["0"].items() if end > below}
-        save(topic := replace(topic, file_ends={"0": ends}, sizes_bytes=()))
+        save(topic := replace(topic, file_ends={"0": ends}, sizes_bytes=(), has_unmarked_retries=False))
         for path in self.partition_of(topic, 0).files():
             if int(path.stem) < below:
                 path.unlink()
@@ -321,7 +326,7 @@ class ArchivedPartition:
         for data, batch in self._intact_batches():
             if batch.header.next_offset > since:
                 records = [record for record in _records_of(data, batch) if record.offset >= since]
-                yield Run(records, bool(batch.header.attributes & RETRY_FLAG))
+                yield Run(records, batch.header.has_retries)
 
     def records(self, since: int = 0) -> Iterator[DecodedRecord]:
         """Yields the intact records, in order, from this offset on."""
@@ -459,7 +464,7 @@ class ArchivedPartition:
 
 def consumer_record(partition: TopicPartition, header: RecordBatchHeader, record: DecodedRecord) -> ConsumerRecord:
     """Returns a decoded record as a consumer would, with the fields that a backup keeps."""
-    kind = RetryRecord if header.attributes & RETRY_FLAG else ConsumerRecord
+    kind = RetryRecord if header.has_retries else ConsumerRecord
     return kind(
         *partition,
         header.partition_leader_epoch,

@@ -18,6 +18,7 @@ from ...proto.identifiers import NONE_ID, TopicPartition
 from ...proto.records.batch import RecordBatchHeader, batches, check_stored_batch
 from ...proto.records.codec import read_batch
 from ...proto.records.transaction_marker import read_marker
+from ...proto.records.visibility import is_for_readers
 from .archive import consumer_record
 
 _FETCH_BYTES: Final = 4 << 20
@@ -117,7 +118,7 @@ async def committed_records(
         return bool(later) and later[0][1]
 
     async for header, data in _batches(admin, topic, partition, wanted, on_missed):
-        if header.record_count and not header.is_control and (not header.is_transactional or is_committed(header)):
+        if is_for_readers(header, with_retries=True) and (not header.is_transactional or is_committed(header)):
             for record in read_batch(data):
                 if record.offset in wanted:
                     yield consumer_record(partition, header, record)

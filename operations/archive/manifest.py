@@ -13,17 +13,19 @@ from typing import Any, Final, NamedTuple
 from ...base.text_files import read_text
 from ...client.admin.security import ClientQuota
 from ...proto.access_control import AccessControlEntry, Operation, PatternType, Permission, ResourceType
+from ...proto.delays import BINDING
 from ...proto.errors import KafkaConfigurationError
 from .confinement import check_names
 from .json_shape import check_shape
 from .share_groups import ShareRow, snapshot_of
 
-VERSION: Final = 13
+VERSION: Final = 14
 """The format of a backup."""
-_READABLE_VERSIONS: Final = (11, 12, VERSION)
-"""The older ones lack fields that have defaults, and have `may_lack_deletions` for all partitions of a topic in place
-of `stale_partitions`. A directory with any other version is refused.
+_READABLE_VERSIONS: Final = (11, 12, 13, VERSION)
+"""The older ones lack fields that have defaults. 11 and 12 have `may_lack_deletions` for all partitions of a topic in
+place of `stale_partitions`. A directory with any other version is refused.
 """
+_MARKS_WAITING_RETRIES: Final = 14
 _PARTITIONS_MAX: Final = 1_000_000
 """More than any topic has. It keeps a mistake in the file from filling the memory."""
 LIFETIME_SETTINGS: Final = ("cleanup.policy", "retention.bytes", "retention.ms")
@@ -86,6 +88,8 @@ class ArchivedTopic:
     """
     is_deleted: bool = False
     """True if a backup has seen that the cluster no longer has it."""
+    has_unmarked_retries: bool = False
+    """True for a ladder that was copied before format 14, whose batches do not say which records are retries."""
 
     @property
     def is_compacted(self) -> bool:
@@ -176,13 +180,13 @@ def read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         check_shape(content, dict[str, Any], "the file")
         checksum = content.pop("checksum", None)
         is_intact = checksum == _checksum(content)
-        if content.pop("version") not in _READABLE_VERSIONS:
+        if (version := content.pop("version")) not in _READABLE_VERSIONS:
             raise KafkaConfigurationError(
                 f"{path} was written by another version of Klamm. Restore it with that version, and make new backups "
                 "in another directory"
             )
         check_shape(content, Manifest, "")
-        topics = [_topic_of(topic) for topic in content.pop("topics")]
+        topics = [_topic_of(topic, version) for topic in content.pop("topics")]
         groups = {name: [(t, p, o) for t, p, o in rows] for name, rows in content.pop("groups").items()}
         shares = {name: [(t, p, o, r) for t, p, o, r in rows] for name, rows in content.pop("share_groups").items()}
         texts = {name: [(t, p, m) for t, p, m in rows] for name, rows in content.pop("offset_metadata", {}).items()}
@@ -201,7 +205,9 @@ def read_manifest(path: Path) -> tuple[Manifest | None, bool]:
         raise KafkaConfigurationError(f"{path} cannot be read: {error.strerror}") from error
 
 
-def _topic_of(fields: dict[str, Any]) -> ArchivedTopic:
+def _topic_of(fields: dict[str, Any], version: int) -> ArchivedTopic:
+    if version < _MARKS_WAITING_RETRIES and fields["settings"].get(BINDING):
+        fields["has_unmarked_retries"] = True
     if fields.pop("may_lack_deletions", False):
         fields["stale_partitions"] = list(range(min(fields["partitions"], _PARTITIONS_MAX)))
     return ArchivedTopic(**{**fields, "lost": [Damage(*row) for row in fields["lost"]]})

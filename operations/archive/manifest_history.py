@@ -157,6 +157,7 @@ def _continued(before: ArchivedTopic | None, now: ArchivedTopic) -> ArchivedTopi
         file_ends=before.file_ends,
         lost=before.lost,
         open_from=before.open_from,
+        has_unmarked_retries=before.has_unmarked_retries,
     )
 
 

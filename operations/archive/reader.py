@@ -14,7 +14,6 @@ from ...proto.identifiers import TopicPartition
 from .comparison import SILENT_S_MAX
 from .copied import Copied
 from .cut import LogCut, Logs, committed_records
-from .retries import with_retries_marked
 
 _POLL_MS: Final = 1_000
 _RECORDS_A_POLL: Final = 5_000
@@ -42,8 +41,7 @@ class Reader:
         """Yields the records from `begins` up to the first open transaction of each partition."""
         ends = {partition: logs[partition].stable for partition in begins}
         begins = {partition: begin for partition, begin in begins.items() if begin < ends[partition]}
-        records = read_range(self.admin, self.consumer, topic, begins, ends, copied)
-        return records if topic.delays_for else with_retries_marked(self.admin, topic, records)
+        return read_range(self.admin, self.consumer, topic, begins, ends, copied)
 
     def committed(
         self, topic: TopicInfo, partition: TopicPartition, wanted: range, log: LogCut, copied: Copied

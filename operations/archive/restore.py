@@ -177,7 +177,7 @@ async def restore(
         positions += await restore_consumer_groups(admin, manifest, logs, missing, restored)
         restored.moved = describe_moves(positions, saved_topics)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
-            count = await parts[name].send_delayed(archive.partition_of(ladder, 0), settings)
+            count = await parts[name].send_delayed(archive.scheduled_runs(ladder), settings)
             restored.records += count
             on_progress(f"{name}: {count} scheduled records")
         if with_permissions or (is_elsewhere and not topics):  # last, because they would slow the restore down

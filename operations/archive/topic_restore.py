@@ -9,23 +9,25 @@ continues at its end.
 
 import asyncio
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
 from ...client.admin import AsyncAdmin
 from ...client.arguments import FOR_ANY_RECORD
+from ...client.network.single_produce import produce_batch
 from ...client.producer import AsyncProducer
 from ...client.structs import EARLIEST, ConfigResource, NewTopic, TopicInfo
 from ...proto.copies import COPY_OF, TOPIC_IDS, topic_ids_of_copy
 from ...proto.delays import INBOX_SUFFIX
 from ...proto.errors import ClusterAuthorizationFailedError, KafkaConfigurationError, KafkaError, PolicyViolationError
 from ...proto.identifiers import TopicId, TopicPartition
+from ...proto.records.batch import batches
 from ...proto.records.transaction_marker import closing_marker
 from ...proto.restores import RESTORES, Restore, with_restore
-from .archive import ArchivedPartition
 from .manifest import LIFETIME_SETTINGS
 from .restore_target import TargetState, offsets_at, refusal
+from .retries import Run
 from .saved_topic import SavedTopic
 from .settings import read_topic_settings
 
@@ -95,22 +97,32 @@ class TopicRestore:
         settings = await read_topic_settings(self._admin, self._saved.name)
         return "delete" in settings["cleanup.policy"] and await self.lacks_oldest()
 
-    async def send_delayed(self, ladder: ArchivedPartition, client_settings: dict[str, Any]) -> int:
+    async def send_delayed(self, runs: Iterable[Run], client_settings: dict[str, Any]) -> int:
         """Schedules the topic's delayed records again, by sending them to its inbox. Returns their number."""
         await self._admin.ensure_delays(self._saved.name)
         inbox = self._saved.name + INBOX_SUFFIX
         arguments = {**client_settings, **FOR_ANY_RECORD, "compression_type": self._saved.compression_type}
+        batch_bytes_max = await self._batch_bytes_max()
         count = 0
         async with AsyncProducer(**arguments) as producer:
-            for records in ladder.batches():
+            for run in runs:
+                count += len(run.records)
+                if run.are_retries:
+                    await self._send_retries(TopicPartition(inbox, 0), self._saved.encode([run], batch_bytes_max))
+                    continue
                 deliveries = [
                     await producer.send(inbox, record.value, record.key, record.headers, 0, record.timestamp)
-                    for record in records
+                    for record in run.records
                 ]
                 for delivery in deliveries:
                     await delivery
-                count += len(records)
         return count
+
+    async def _send_retries(self, inbox: TopicPartition, data: bytes) -> None:
+        """Sends whole batches, because a producer cannot set their flag."""
+        for position, header in batches(data):
+            batch = data[position : position + header.size_bytes]
+            await produce_batch(self._admin._client(), inbox, batch, self._admin._config.request_timeout_ms)
 
     # --- the steps of `run` ----------------------------------------------------------------------------------
 
@@ -165,8 +177,8 @@ class TopicRestore:
         count = 0
         for runs in self._saved.chunks(partition, since=end):
             records = [record for run in runs for record in run.records]
-            batches = self._saved.encode(runs, batch_bytes_max)
-            end = await self._admin.append_copy(partition, topic_id, end, batches, start_offset=offsets.start)
+            data = self._saved.encode(runs, batch_bytes_max)
+            end = await self._admin.append_copy(partition, topic_id, end, data, start_offset=offsets.start)
             count += sum(record.offset < end for record in records)
             if end != records[-1].offset + 1:
                 return end, count
