@@ -16,6 +16,7 @@ from ..proto.errors import (
 from ..proto.identifiers import TopicPartition
 from ..proto.records.batch import batches
 from ..proto.records.codec import decode_errors, read_batch
+from ..proto.records.visibility import is_for_readers
 from .admin import AsyncAdmin
 from .admin.compaction import compaction_of
 from .network.single_fetch import fetch_batches
@@ -124,7 +125,7 @@ async def _first_keys(admin: AsyncAdmin, topic_id: UUID, name: TopicPartition, o
         )
         for position, header in batches(data):
             offset = header.next_offset
-            if not header.is_control:
+            if is_for_readers(header):
                 keys += _keys_in(data[position : position + header.size_bytes], name, offsets.start)
             if len(keys) >= SAMPLED_RECORDS_MAX:
                 return keys[:SAMPLED_RECORDS_MAX]

@@ -26,7 +26,7 @@ BYTES_MAX: Final = 100 * 1024 * 1024
 SECONDS_MAX: Final = 15.0
 _NEWEST_WITH_HEADER_MAX: Final = 1_000
 """How many of each partition's newest records are searched for a header. Pages do this unprompted, so it is quick."""
-_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", **WITH_RETRIES}
+_READING: Final = {"isolation_level": "read_committed", "auto_offset_reset": "earliest"}
 """If retention deletes the records being read, a search continues with the rest."""
 _DECODED_AT_ONCE: Final = 8
 """A few bytes of a record can become megabytes of text, so the limits are checked after this many."""
@@ -151,12 +151,14 @@ async def search(
 async def read_record(
     settings: Mapping[str, Any], topic: str, partition: int, offset: int, contents: Contents
 ) -> ShownRecord | None:
-    """Returns the record at an offset, or None if a search would find none there.
+    """Returns the record at an offset, or None if there is none.
+
+    Unlike a search, it finds a retry, because a dead letter links to that as its original.
 
     :raises KafkaError: the partition cannot be read
     """
     name = TopicPartition(topic, partition)
-    async with AsyncConsumer(**{**settings, **_READING}) as consumer:
+    async with AsyncConsumer(**{**settings, **_READING, **WITH_RETRIES}) as consumer:
         consumer.assign([name])
         if not (await consumer.beginning_offsets([name]))[name] <= offset < (await consumer.end_offsets([name]))[name]:
             return None

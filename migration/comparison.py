@@ -12,6 +12,7 @@ from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches
 from ..proto.records.batch import DELETE_HORIZON_FLAG, HEADER_SIZE, RecordBatchHeader, batches
 from ..proto.records.codec import read_batch
+from ..proto.records.visibility import is_for_readers
 from .source import Fetched, Source
 from .survey import Migration
 from .target import Target
@@ -87,7 +88,7 @@ def _differing_batch(migration: Migration, partition: TopicPartition, end: int) 
     def read(side: Source | Target) -> Iterator[_Batch]:
         for fetched in _fetches(migration, side, partition, start, end):
             for position, header in batches(fetched.records):
-                if header.base_offset < end and header.record_count:  # reads from a disk leave empty batches out
+                if header.base_offset < end and header.record_count:  # either side may lack an empty batch
                     records = fetched.records[position + HEADER_SIZE : position + header.size_bytes]
                     yield _Batch(replace(header, partition_leader_epoch=0), records)
 
@@ -130,7 +131,7 @@ def _last_records(
         aborted = AbortedBatches(fetched.aborted)
         end = fetched.bounds.stable
         for position, header in batches(fetched.records):
-            if aborted.include(fetched.records, position, header) or header.is_control or not header.record_count:
+            if not is_for_readers(header, is_aborted=aborted.include(fetched.records, position, header)):
                 continue
             for record in read_batch(fetched.records[position : position + header.size_bytes]):
                 if record.key is not None:

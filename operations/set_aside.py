@@ -18,6 +18,7 @@ from ..proto.records.batch import (
     parse_header,
 )
 from ..proto.records.transaction_marker import read_marker
+from ..proto.records.visibility import is_for_readers
 
 if TYPE_CHECKING:
     from ..client.admin import Admin
@@ -68,7 +69,7 @@ def set_aside_records(
     undecodable: tuple[type[Exception], ...] = (CorruptRecordError, *decode_errors())
     uncommitted = _uncommitted_batches(admin, entry) if read_committed else set()
     for header, batch in _batches(admin, entry, counts):
-        if header.is_control:
+        if not is_for_readers(header):
             continue
         if header.base_offset in uncommitted:
             counts.uncommitted_records += header.record_count

@@ -349,6 +349,7 @@ class ForwardedResponse(_message.Message):
     ROUND_FIELD_NUMBER: _builtins.int
     WAITING_BYTES_FIELD_NUMBER: _builtins.int
     RECORD_SEARCHES_FIELD_NUMBER: _builtins.int
+    RETRY_OFFSETS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     error_code: _builtins.int
     error_message: _builtins.str
@@ -390,6 +391,10 @@ class ForwardedResponse(_message.Message):
     def record_searches(self) -> Global___RecordSearches:
         """where each search has ended, in the order of the request"""
 
+    @_builtins.property
+    def retry_offsets(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """read: which of the records are retries"""
+
     def __init__(
         self,
         *,
@@ -409,10 +414,11 @@ class ForwardedResponse(_message.Message):
         round: _rounds_pb2.RoundResponse | None = ...,
         waiting_bytes: _builtins.int = ...,
         record_searches: Global___RecordSearches | None = ...,
+        retry_offsets: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "record_searches", b"record_searches", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base_offset", b"base_offset", "error_code", b"error_code", "error_codes", b"error_codes", "error_message", b"error_message", "failures", b"failures", "heartbeat_interval_ms", b"heartbeat_interval_ms", "jobs", b"jobs", "member_epoch", b"member_epoch", "number", b"number", "read", b"read", "record_searches", b"record_searches", "retry_offsets", b"retry_offsets", "round", b"round", "share_state", b"share_state", "too_large_bytes", b"too_large_bytes", "waiting_bytes", b"waiting_bytes", "warnings", b"warnings"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -477,6 +483,7 @@ class RecordSearch(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     OFFSET_FIELD_NUMBER: _builtins.int
     IS_RECORD_FIELD_NUMBER: _builtins.int
+    HIDES_RETRIES_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     """only in a request"""
     partition: _builtins.int
@@ -485,6 +492,8 @@ class RecordSearch(_message.Message):
     """-1 in a response: the broker does not lead the partition"""
     is_record: _builtins.bool
     """a record is known to be at this offset"""
+    hides_retries: _builtins.bool
+    """only in a request, for a consumer group"""
     def __init__(
         self,
         *,
@@ -492,10 +501,11 @@ class RecordSearch(_message.Message):
         partition: _builtins.int = ...,
         offset: _builtins.int = ...,
         is_record: _builtins.bool = ...,
+        hides_retries: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_record", b"is_record", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hides_retries", b"hides_retries", "is_record", b"is_record", "offset", b"offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -567,9 +577,12 @@ class ForwardedRead(_message.Message):
     REQUEST_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
     RECORD_BYTES_MAX_FIELD_NUMBER: _builtins.int
+    HIDES_RETRIES_FIELD_NUMBER: _builtins.int
     max_bytes: _builtins.int
     record_bytes_max: _builtins.int
     """see `too_large_bytes`"""
+    hides_retries: _builtins.bool
+    """for a client. Only a queue needs them, to copy a job that has failed again"""
     @_builtins.property
     def request(self) -> _records_pb2.ReadRequest:
         """with no value left to a default"""
@@ -580,10 +593,11 @@ class ForwardedRead(_message.Message):
         request: _records_pb2.ReadRequest | None = ...,
         max_bytes: _builtins.int = ...,
         record_bytes_max: _builtins.int = ...,
+        hides_retries: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["max_bytes", b"max_bytes", "record_bytes_max", b"record_bytes_max", "request", b"request"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["hides_retries", b"hides_retries", "max_bytes", b"max_bytes", "record_bytes_max", b"record_bytes_max", "request", b"request"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

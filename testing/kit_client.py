@@ -27,6 +27,7 @@ from ..proto.errors import LeaderNotAvailableError, error_for
 from ..proto.identifiers import NONE_ID, TopicPartition
 from ..proto.records.aborted_batches import AbortedBatches
 from ..proto.records.batch import batches
+from ..proto.records.visibility import is_for_readers
 from .bad_record import HEADER, VALUES, BadRecord
 from .kit_registry import KitRegistry
 from .record import Decode, Record, Seed
@@ -143,7 +144,7 @@ class KitClient:
             for _, header in batches(fetched.records):
                 if header.is_transactional and not header.is_control:
                     open_ids.add(header.producer_id)
-                else:
+                elif not header.has_retries:
                     open_ids.discard(header.producer_id)
                     hiding_ids = set(open_ids)
                 offset = header.next_offset
@@ -259,7 +260,7 @@ def _records(partition: TopicPartition, fetched: pb.PartitionFetchResponse, deco
         (transaction.first_offset, transaction.producer_id) for transaction in fetched.aborted_transactions
     )
     for position, header in batches(data):
-        if aborted.include(data, position, header) or header.is_control:
+        if not is_for_readers(header, is_aborted=aborted.include(data, position, header)):
             continue
         for record in read_batch(data[position : position + header.size_bytes]):
             yield Record(

@@ -12,6 +12,7 @@ from ...proto.errors import ErrorCode, InvalidRecordError, ShareSessionNotFoundE
 from ...proto.forwarding_pb2 import ForwardedAcknowledgement, ForwardedPartition, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import BrokerId, TopicIdPartition, topic_id_of
 from ...proto.records.batch import batches
+from ...proto.records.visibility import is_for_readers
 from ...proto.records_pb2 import Job, Record
 from ..peers.decoding import IndexedBatch
 from ..peers.forwarder import Forwarder
@@ -217,11 +218,12 @@ class _Lease:
                 if first <= header.last_offset and last >= header.base_offset
             ]
             batch = None
-            if ranges and not header.is_control and not jobs.is_full:
+            has_jobs = is_for_readers(header, with_retries=True)
+            if ranges and has_jobs and not jobs.is_full:
                 batch = await self._forwarder.batches.get(topic, jobs.partition, acquisition.batches, position, header)
             for acquired in ranges:
                 if batch is None:
-                    kind = AcknowledgeType.GAP if header.is_control else AcknowledgeType.RETURN
+                    kind = AcknowledgeType.RETURN if has_jobs else AcknowledgeType.GAP
                     jobs.unsent.append(Acknowledgement(acquired.first_offset, acquired.last_offset, kind))
                 else:
                     claim = encode_claim(topic_id, header.partition_leader_epoch, acquired.delivery_count)

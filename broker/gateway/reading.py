@@ -37,7 +37,7 @@ async def read(forwarder: Forwarder, caller: Caller, request: ReadRequest) -> Re
         caller.check_readable(request.topic)  # the client may have lost the permission during a wait (rule 29)
         if response.records and not caller.may_be_sent(response.ByteSize):
             response = ReadResponse(next_offset=response.records[0].offset, end_offset=response.end_offset)
-        # Skip markers and aborted records, so that an empty response means that the client has reached the end.
+        # Skip what is not for readers, so that an empty response means that the client has reached the end.
         has_skipped = request.offset < response.next_offset < response.end_offset
         if response.records or not (wait.left_ms or has_skipped):
             return response

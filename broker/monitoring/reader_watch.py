@@ -54,7 +54,8 @@ type _Positions = dict[Place, list[tuple[Subscription, int]]]
 class _Stalls:
     """The stalls that one task keeps current."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, hides_retries: bool) -> None:
+        self._hides_retries = hides_retries
         self.known: dict[Reader, Stall] = {}
         self.longest: dict[Reader, Stall] = {}  # at most one more than is shown
         self._to_search: dict[Place, list[Stall]] = defaultdict(list)
@@ -70,7 +71,7 @@ class _Stalls:
         if reader.reason is Reason.JOB:
             stall.searched(offset, is_record=True)
         elif not has_moved:  # so a busy group costs the leaders nothing
-            start = Place(reader.topic, reader.partition, stall.offset, stall.since_ms is not None)
+            start = Place(reader.topic, reader.partition, stall.offset, stall.since_ms is not None, self._hides_retries)
             self._to_search[start].append(stall)
 
     async def finish(self, search: Search, is_current: Callable[[Reader, Stall], bool]) -> None:
@@ -126,8 +127,8 @@ class ReaderWatch:
         self._image = image
         self._unfit_topics: list[Finding] = []
         self._clock = clock
-        self._of_groups = _Stalls()
-        self._of_queues = _Stalls()
+        self._of_groups = _Stalls(hides_retries=True)
+        self._of_queues = _Stalls(hides_retries=False)
         self._group_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
         self._queue_backlogs = Backlogs(_BACKLOGS_KEPT_MAX)
 

@@ -16,6 +16,7 @@ from ...proto.forwarding_pb2 import ForwardedRequest, ForwardedResponse, RecordS
 from ...proto.identifiers import BrokerId, Offset
 from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import batches
+from ...proto.records.visibility import is_for_readers
 from ..log.errors import LargeBatchError
 from ..log.partition_log import PartitionLog
 from ..peers.links import Links, ask
@@ -42,6 +43,7 @@ class Place(NamedTuple):
     partition: int
     offset: int
     is_record: bool = False  # a record is known to wait here
+    hides_retries: bool = False  # at the beginning of a search: only a queue waits for retries
 
 
 class WaitingRecords:
@@ -105,12 +107,13 @@ class WaitingRecords:
         if is_still_there or is_in_bucket:
             return RecordSearch(offset=offset, is_record=True)
         # Whatever lies behind an open transaction may still be aborted, and `transaction_watch.py` covers that wait.
-        offset, is_record = first_record(partition.log, offset, partition.last_stable_offset)
+        end_offset = partition.last_stable_offset
+        offset, is_record = first_record(partition.log, offset, end_offset, with_retries=not start.hides_retries)
         return RecordSearch(offset=offset, is_record=is_record)
 
 
-def first_record(log: PartitionLog, offset: int, end_offset: Offset) -> tuple[int, bool]:
-    """Skips markers, aborted records and empty batches. Returns the offset reached, and whether a record is there.
+def first_record(log: PartitionLog, offset: int, end_offset: Offset, *, with_retries: bool = False) -> tuple[int, bool]:
+    """Skips what is not for readers. Returns the offset reached, and whether a record is there.
 
     It reads only a limited amount, so a long run of those takes several calls.
     """
@@ -127,8 +130,7 @@ def first_record(log: PartitionLog, offset: int, end_offset: Offset) -> tuple[in
             return offset, True  # consumers wait at damaged records too
         aborted = AbortedBatches((transaction.first_offset, transaction.producer_id) for transaction in transactions)
         for position, header in headers:
-            is_aborted = aborted.include(data, position, header)
-            if header.record_count and not header.is_control and not is_aborted:
+            if is_for_readers(header, is_aborted=aborted.include(data, position, header), with_retries=with_retries):
                 return max(offset, header.base_offset), True
             offset = header.next_offset
     return offset, False

@@ -86,14 +86,24 @@ class Forwarder:
         :raises KafkaError: the partition does not exist, the offset is out of range or its batch cannot be decoded, or
             no leader has responded in time.
         """
-        forwarded = ForwardedRequest(
-            read=ForwardedRead(request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max),
-            requester=requester_message(requester),
+        read = ForwardedRead(
+            request=request, max_bytes=max_bytes, record_bytes_max=record_bytes_max, hides_retries=True
         )
-        response = await self.ask_leader(request.topic, request.partition, forwarded, timeout_ms)
+        response = await self._read(read, timeout_ms, requester)
         if response.too_large_bytes:
             raise TooLargeError(response.too_large_bytes)
         return response.read
+
+    async def read_jobs(
+        self, request: ReadRequest, max_bytes: int, timeout_ms: int, requester: Requester
+    ) -> tuple[ReadResponse, set[int]]:
+        """Is like `read`, but also returns the retries of queues, and the offsets of those."""
+        response = await self._read(ForwardedRead(request=request, max_bytes=max_bytes), timeout_ms, requester)
+        return response.read, set(response.retry_offsets)
+
+    async def _read(self, read: ForwardedRead, timeout_ms: int, requester: Requester) -> ForwardedResponse:
+        forwarded = ForwardedRequest(read=read, requester=requester_message(requester))
+        return await self.ask_leader(read.request.topic, read.request.partition, forwarded, timeout_ms)
 
     async def ask_leader(
         self, topic: str, number: int, request: ForwardedRequest, timeout_ms: int

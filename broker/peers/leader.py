@@ -7,7 +7,8 @@ from ...proto.errors import InvalidRecordError, OffsetOutOfRangeError, error_for
 from ...proto.forwarding_pb2 import ForwardedRead, ForwardedRequest, ForwardedResponse
 from ...proto.identifiers import USUAL_BATCH_BYTES_MAX, Offset, TopicPartition, optional_topic_id
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import batches
+from ...proto.records.batch import RecordBatchHeader, batches
+from ...proto.records.visibility import is_for_readers
 from ...proto.records_pb2 import ReadRequest, ReadResponse
 from ..bucket.downloading import Requester
 from ..replication.partition_request import ACKS_ALL, Fetch, FetchOutcome, PartitionFetch, PartitionProduce
@@ -71,13 +72,14 @@ class LeaderRequests:
         if len(outcome.records) > USUAL_BATCH_BYTES_MAX:  # other reads begin while this one decodes
             large.hold(page, len(outcome.records), lambda: None)
         try:
-            await self._decode(asked, outcome, page)
+            await self._decode(request.read, outcome, page)
         except InvalidRecordError:
             if not response.read.records:  # otherwise the next request begins there, and gets the error
                 raise
         finally:
             large.release(page)
         response.too_large_bytes = page.too_large_bytes
+        response.retry_offsets.extend(page.retry_offsets)
         return response
 
     async def _look_up(self, asked: ReadRequest) -> int:
@@ -102,15 +104,17 @@ class LeaderRequests:
             raise error_for(outcome.error, outcome.message)
         return outcome
 
-    async def _decode(self, asked: ReadRequest, outcome: FetchOutcome, page: _Page) -> None:
+    async def _decode(self, read: ForwardedRead, outcome: FetchOutcome, page: _Page) -> None:
+        asked = read.request
         data = bytes(outcome.records)
         aborted = AbortedBatches((first, producer) for producer, first in outcome.aborted_transactions or ())
         for position, header in batches(data):
-            if not aborted.include(data, position, header) and not header.is_control:
+            is_aborted = aborted.include(data, position, header)
+            if is_for_readers(header, is_aborted=is_aborted, with_retries=not read.hides_retries):
                 batch = await self._cache.get(asked.topic, asked.partition, data, position, header)
                 if batch.problem:
                     raise _undecodable(header.base_offset, header.last_offset, batch.problem)
-                if not await page.add(batch, header.last_offset):
+                if not await page.add(batch, header):
                     return
             page.response.next_offset = max(page.response.next_offset, header.next_offset)
             await page.time_slice.pause()
@@ -130,10 +134,11 @@ class _Page:
         self._bytes_left = read.max_bytes
         self._record_bytes_max = read.record_bytes_max
         self.too_large_bytes = 0
+        self.retry_offsets: Final[list[int]] = []
         self.response: Final = response
         self.time_slice: Final = TimeSlice()
 
-    async def add(self, batch: IndexedBatch, last_offset: int) -> bool:
+    async def add(self, batch: IndexedBatch, header: RecordBatchHeader) -> bool:
         """Adds the records from the next offset on. Returns False if some did not fit."""
         records = self.response.records
         topic = self._asked.topic
@@ -142,7 +147,8 @@ class _Page:
         overhead_bytes = len(topic) + RECORD_OVERHEAD_BYTES
         pause_at_bytes = self._bytes_left - _BYTES_AT_ONCE
         count = len(records)
-        for place in batch.places(self.response.next_offset, last_offset):
+        has_retries = header.has_retries
+        for place in batch.places(self.response.next_offset, header.last_offset):
             size = batch.size_at(place)
             self._bytes_left -= size + overhead_bytes
             if count and (count >= records_max or self._bytes_left < 0):
@@ -157,6 +163,8 @@ class _Page:
                 del records[-1]
                 raise _undecodable(batch.offset_at(place), batch.offset_at(place), str(error)) from error
             count += 1
+            if has_retries:
+                self.retry_offsets.append(record.offset)
             self.response.next_offset = record.offset + 1
             if self._bytes_left < pause_at_bytes:
                 pause_at_bytes = self._bytes_left - _BYTES_AT_ONCE
