@@ -35,7 +35,7 @@ class ShareStateRequest(_message.Message):
         UNKNOWN: ShareStateRequest._Kind.ValueType  # 0
         LOAD: ShareStateRequest._Kind.ValueType  # 1
         """To the coordinator of the group:
-        one partition, with leader_epoch; the response has state_epoch and snapshot
+        one partition, with leader_epoch; the response has state_epoch, snapshot and retry_fence
         """
         WRITE: ShareStateRequest._Kind.ValueType  # 2
         """with state_epoch, sequence, snapshot and base_sequence"""
@@ -43,7 +43,7 @@ class ShareStateRequest(_message.Message):
         """one partition, with state_epoch: does it still hold?"""
         START: ShareStateRequest._Kind.ValueType  # 4
         """To the leader of every partition in the request:
-        with timestamp, leader_epoch and read_committed; the response has start_offset and leader_epoch
+        with timestamp, leader_epoch and read_committed; it returns start_offset, end_offset and leader_epoch
         """
         PROGRESS: ShareStateRequest._Kind.ValueType  # 5
         """with the stored snapshot; the response has progress"""
@@ -62,7 +62,7 @@ class ShareStateRequest(_message.Message):
     UNKNOWN: ShareStateRequest.Kind.ValueType  # 0
     LOAD: ShareStateRequest.Kind.ValueType  # 1
     """To the coordinator of the group:
-    one partition, with leader_epoch; the response has state_epoch and snapshot
+    one partition, with leader_epoch; the response has state_epoch, snapshot and retry_fence
     """
     WRITE: ShareStateRequest.Kind.ValueType  # 2
     """with state_epoch, sequence, snapshot and base_sequence"""
@@ -70,7 +70,7 @@ class ShareStateRequest(_message.Message):
     """one partition, with state_epoch: does it still hold?"""
     START: ShareStateRequest.Kind.ValueType  # 4
     """To the leader of every partition in the request:
-    with timestamp, leader_epoch and read_committed; the response has start_offset and leader_epoch
+    with timestamp, leader_epoch and read_committed; it returns start_offset, end_offset and leader_epoch
     """
     PROGRESS: ShareStateRequest.Kind.ValueType  # 5
     """with the stored snapshot; the response has progress"""
@@ -203,6 +203,8 @@ class SharePartitionResponse(_message.Message):
     STARTS_FIELD_NUMBER: _builtins.int
     GROUP_ID_FIELD_NUMBER: _builtins.int
     IS_SHARE_GROUP_FIELD_NUMBER: _builtins.int
+    RETRY_FENCE_FIELD_NUMBER: _builtins.int
+    END_OFFSET_FIELD_NUMBER: _builtins.int
     error_code: _builtins.int
     state_epoch: _builtins.int
     snapshot: _builtins.bytes
@@ -211,6 +213,9 @@ class SharePartitionResponse(_message.Message):
     group_id: _builtins.str
     is_share_group: _builtins.bool
     """of group_id"""
+    retry_fence: _builtins.bytes
+    """as broker/shares/retry_fence.py writes it"""
+    end_offset: _builtins.int
     @_builtins.property
     def progress(self) -> _share_offsets_pb2.ShareProgress: ...
     @_builtins.property
@@ -229,10 +234,12 @@ class SharePartitionResponse(_message.Message):
         starts: _abc.Iterable[_builtins.bytes] | None = ...,
         group_id: _builtins.str | None = ...,
         is_share_group: _builtins.bool = ...,
+        retry_fence: _builtins.bytes = ...,
+        end_offset: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "group_id", b"group_id", "progress", b"progress"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "error_code", b"error_code", "group_id", b"group_id", "is_share_group", b"is_share_group", "leader_epoch", b"leader_epoch", "progress", b"progress", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_id", b"_group_id", "end_offset", b"end_offset", "error_code", b"error_code", "group_id", b"group_id", "is_share_group", b"is_share_group", "leader_epoch", b"leader_epoch", "progress", b"progress", "retry_fence", b"retry_fence", "snapshot", b"snapshot", "start_offset", b"start_offset", "starts", b"starts", "state_epoch", b"state_epoch"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_id: _TypeAlias = _typing.Literal["group_id"]  # noqa: Y015
     _WhichOneofArgType__group_id: _TypeAlias = _typing.Literal["_group_id", b"_group_id"]  # noqa: Y015

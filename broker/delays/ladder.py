@@ -102,8 +102,21 @@ class Step:
         self.size_bytes = 0
         self.memory_bytes = 0
 
-    def add(self, records: bytes, start: int, end: int, key: bytes | None, skipped_ms: int, source: Source) -> None:
-        """Adds a record that `scan_records` has found. `skipped_ms` is the time that a test has skipped for it."""
+    def add(
+        self,
+        records: bytes,
+        start: int,
+        end: int,
+        key: bytes | None,
+        skipped_ms: int,
+        source: Source,
+        partition: int | None = None,
+    ) -> None:
+        """Adds a record that `scan_records` has found.
+
+        :param skipped_ms: the time that a test has skipped for it
+        :param partition: that of the topic which it must go to, whatever its key is
+        """
         key_at, digits_at, digits = find_deliver_after(records, start)
         # A view saves a copy, but keeps its whole batch in memory, so only a record that ends the step gets one.
         fills_step = end - start >= _RATIO_MAX * STEP_BYTES
@@ -118,9 +131,11 @@ class Step:
             level = level_for(due_ms - self._now_ms, self._level_count)
             self.waiting[Destination(level, source.attributes)].append(body)
         else:
-            self.due[Destination(self._partition_for(key), source.attributes)].append(body)
+            self.due[Destination(self._partition_for(key, partition), source.attributes)].append(body)
 
-    def _partition_for(self, key: bytes | None) -> int:
+    def _partition_for(self, key: bytes | None, wanted: int | None) -> int:
+        if wanted is not None and wanted < self._partition_count:
+            return wanted
         if key is None:
             return self._keyless_partition
         return partition_for_key(key[:_HASHED_BYTES_MAX], self._partition_count)

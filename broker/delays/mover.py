@@ -30,6 +30,7 @@ from ...proto.records.aborted_batches import AbortedBatches
 from ...proto.records.batch import COMPRESSION_MASK, COMPRESSION_NAMES, RETRY_FLAG, Buffer, RecordBatchHeader, batches
 from ...proto.records.compression import DECOMPRESSED_BYTES_MAX
 from ...proto.records.scan import scan_records
+from ...proto.records.visibility import is_for_readers
 from ..log.reading.deferred_reads import DeferredReads
 from ..peers.appends import compressed_to_fit
 from ..peers.decoding import uncompressed_records
@@ -39,6 +40,7 @@ from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch
 from ..replication.purgatory import WaitingFetch
 from ..replication.replica_manager import ReplicaManager
 from .ladder import STEP_BYTES, Source, Step, batch_of, level_for, memory_to_move, wait_left_ms
+from .retry_copy import origin_in
 
 logger = logging.getLogger(__name__)
 
@@ -245,7 +247,7 @@ class Mover:
                 wait_ms = wait_left_ms(self.name.partition, header.max_timestamp, self._clock.wall_ms())
                 if wait_ms:
                     break
-            if aborted.include(data, position, header) or header.is_control:
+            if not is_for_readers(header, is_aborted=aborted.include(data, position, header), with_retries=True):
                 last = header
                 continue
             records = await self._load(data, position, header, step)
@@ -256,7 +258,9 @@ class Mover:
             source = Source.of(header, len(records))
             for start, end, delta, key, _ in scan_records(records, header.record_count):
                 if header.base_offset + delta >= first_offset:
-                    step.add(records, start, end, key, skipped_ms, source)
+                    # A retry returns to the partition of its original, whose leader knows if it is outdated (rule D6).
+                    origin = origin_in(records, start, end) if header.has_retries else None
+                    step.add(records, start, end, key, skipped_ms, source, None if origin is None else origin.partition)
                 if step.size_bytes >= STEP_BYTES:  # compressed batches may be far larger than a step
                     await self._finish(route, step, header.base_offset + delta + 1, header)
                     await self._host.pace(step)

@@ -119,5 +119,5 @@ class Claims:
             offset, end_offset - offset, READ_BYTES_MAX, BROKER, min_one_batch=True, may_wait=False
         )
         if isinstance(read, Read):
-            core.take_in(with_copies(core, read, self._group_id), end_offset)
+            core.take_in(with_copies(core, read, self._group_id, self._partition), end_offset)
         return core.end_offset > offset

@@ -53,7 +53,7 @@ class CoordinatorStore:
         )
         if answer.error_code:
             return ErrorCode.of(answer.error_code)
-        return LoadedState(answer.state_epoch, decode_snapshot(answer.snapshot))
+        return LoadedState(answer.state_epoch, decode_snapshot(answer.snapshot), answer.retry_fence)
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
         encoded = [

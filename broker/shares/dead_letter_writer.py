@@ -253,14 +253,11 @@ class DeadLetterWriter:
                 if offset in self._too_large:
                     continue
                 if wants_copies and offset not in copies:
-                    may_copy = all(self._authors.may(author, Operation.READ, self._origin.topic) for author in authors)
-                    copies = (
-                        await read_copies(
+                    copies = {offset: _NOT_READABLE}
+                    if all(self._authors.may(author, Operation.READ, self._origin.topic) for author in authors):
+                        copies, _ = await read_copies(
                             self._forwarder, self._partition, offset, last_offset, self._timeout_ms, requester
                         )
-                        if may_copy
-                        else {offset: _NOT_READABLE}
-                    )
                 yield dead_letter(self._origin, offset, delivery_count, reason, copies.get(offset, ""))
 
     # --- batches ---------------------------------------------------------------------------------------------

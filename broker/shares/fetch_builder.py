@@ -65,7 +65,8 @@ class ShareFetchBuilder:
                 if read is None and self.size_bytes:
                     self._left_bytes = 0  # or each further partition would read a batch that does not fit
                 break
-            if acquired := core.acquire(demand, with_copies(core, read, led.group_id), self._now_ms):
+            offsets = with_copies(core, read, led.group_id, led.partition)
+            if acquired := core.acquire(demand, offsets, self._now_ms):
                 _extend(ranges, acquired)
                 batches += self._count(led.reader.batches_for(read, acquired))
                 self._demand = core.remaining(demand, acquired)

@@ -59,7 +59,9 @@ class LeaderAnswers:
         if 0 <= request.leader_epoch < led[1].leader_epoch:
             offsets.append((await replicas.epoch_end_offset(named, request.leader_epoch, None)).end_offset)
         start_offset = min(offset for offset in offsets if offset is not None)
-        return SharePartitionResponse(start_offset=start_offset, leader_epoch=led[1].leader_epoch)
+        return SharePartitionResponse(
+            start_offset=start_offset, end_offset=led[0].high_watermark, leader_epoch=led[1].leader_epoch
+        )
 
     async def progress(self, group_id: str, request: SharePartitionRequest) -> SharePartitionResponse:
         stored = decode_snapshot(request.snapshot)

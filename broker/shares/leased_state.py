@@ -21,8 +21,9 @@ from ...node.process.bounded_log import BoundedLog
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import NONE_ID, LeaderEpoch
 from .delivery_rules import DeliveryRules
+from .retry_fence import decode_fence
 from .share_partition import SharePartition
-from .stored_state import LEASE_MS, LoadedState, Snapshot, StateStore, StateWrite
+from .stored_state import LEASE_MS, Snapshot, StateStore, StateWrite
 
 if TYPE_CHECKING:
     from ...base.clock import Clock
@@ -165,13 +166,13 @@ class LeasedState:
         used_in = loaded.snapshot.leader_epoch
         if used_in < 0:  # the group is new, and may have got its settings a moment ago, such as `read_committed`
             await self._refresh_metadata()
-        core = SharePartition(loaded.snapshot, self.rules)
+        core = SharePartition(loaded.snapshot, self.rules, decode_fence(loaded.retry_fence))
         if 0 <= used_in < leader.leader_epoch:
             await asyncio.sleep(loaded.snapshot.lease_ms / 1000)
             core.configure(self.rules)
             core.store_again()  # with this leader's epoch, so that its next load need not wait
         end_offset = end_of_known_records(self._partition, loaded.snapshot)
-        if _end_of(loaded) > end_offset:
+        if loaded.snapshot.end_offset > end_offset:
             # An unclean election has lost records, unless this broker has been replaced and does not know it yet.
             if not await self._is_confirmed(leader):
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -277,11 +278,6 @@ def end_of_known_records(partition: Partition, snapshot: Snapshot) -> int:
     """
     epoch = snapshot.leader_epoch if snapshot.log_epoch < 0 else snapshot.log_epoch
     return partition.log.end_offset_for_epoch(LeaderEpoch(epoch))[1]
-
-
-def _end_of(loaded: LoadedState) -> int:
-    start_offset, ranges = loaded.snapshot[:2]
-    return ranges[-1].last_offset + 1 if ranges else start_offset
 
 
 def _error_for_members(error: ErrorCode) -> ErrorCode:

@@ -15,11 +15,10 @@ from ...node.clocks.confirmed_clock import majority_wall_ms
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import TopicIdPartition
 from ...proto.records.batch import RETRY_FLAG
-from ...proto.records_pb2 import Record
 from ..delays.ladder import STEP_BYTES, batch_of, level_for
-from ..delays.retry_copy import BYTES_MAX, retry_body
+from ..delays.retry_copy import BYTES_MAX, origin_of, retry_body
 from .authors import requester_for
-from .share_reader import read_copies
+from .share_reader import Jobs, read_copies
 
 if TYPE_CHECKING:
     from ...cluster.image import TopicImage
@@ -136,19 +135,21 @@ class Postponer:
         author = context.settings(self._group_id).retry_author
         config = image.topic_config(partition.topic)
         bytes_max = min(config.batch_bytes_max, config.max_decompressed_message_bytes, BYTES_MAX)
-        records: dict[int, Record | str] = {}
+        read = Jobs({})
         bodies: dict[int, bytes] = {}
         size_bytes = 0
         last_offset = max(jobs)
         errors.update(dict.fromkeys(jobs, ErrorCode.REQUEST_TIMED_OUT))
         try:
             for offset, (attempts, due_ms) in jobs.items():
-                if offset not in records:
-                    records = await read_copies(
+                if offset not in read.records:
+                    read = await read_copies(
                         context.forwarder, partition, offset, last_offset, self._timeout_ms, requester_for(author)
                     )
-                job = records[offset]
-                body = None if isinstance(job, str) else retry_body(job, self._group_id, attempts, due_ms)
+                body = None
+                if not isinstance(job := read.records[offset], str):
+                    origin = origin_of(job, core.retry_fence.generation, is_retry=offset in read.retry_offsets)
+                    body = retry_body(job, self._group_id, attempts, due_ms, origin)
                 if ladder is None or body is None or len(body) + _FRAME_BYTES > bytes_max:
                     errors[offset] = ErrorCode.INVALID_RECORD
                 elif not context.replicas.admit_retry(partition.topic, len(body)):

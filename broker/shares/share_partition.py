@@ -41,6 +41,7 @@ from .delivery import (
 from .delivery_rules import DeliveryRules, backoff_ms
 from .isolation import load_of, weight_after_crash, weight_of
 from .record_runs import FINAL, UNDELIVERED, RecordRuns, Run, Status
+from .retry_fence import NO_FENCE, RetryFence
 from .state_updates import UpdateChooser
 from .stored_state import RecordState, Snapshot, StateRange
 
@@ -71,7 +72,8 @@ _ARCHIVING: Final = RecordState.ARCHIVING
 class SharePartition:
     """Tracks the delivery of one partition's records to one share group. Times are monotonic milliseconds."""
 
-    def __init__(self, snapshot: Snapshot, rules: DeliveryRules) -> None:
+    def __init__(self, snapshot: Snapshot, rules: DeliveryRules, retry_fence: RetryFence = NO_FENCE) -> None:
+        self.retry_fence: Final = retry_fence
         self.sequence = 0  # counts the changes that must be stored
         self.stored_sequence = 0
         self.next_deadline_ms: int | None = None  # no lock or pause ends before this; None if none is running
@@ -168,7 +170,7 @@ class SharePartition:
 
         Returns False if the batch must wait, because `UNFINISHED_MAX` is reached.
 
-        `read` returns the offset of each copy with its attempts so far, or with None if the copy is for another group.
+        `read` returns the offset of each copy with its attempts so far, or with None if the group does not get it.
         """
         known_offset = self._records.end_offset
         limit = self.rules.delivery_count_limit

@@ -7,7 +7,7 @@ because a member that does not report them as gaps would use up their attempts.
 
 import asyncio
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -15,15 +15,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from ...proto.errors import ErrorCode, InvalidRecordError, KafkaError, OffsetNotAvailableError
 from ...proto.identifiers import Offset
 from ...proto.records.aborted_batches import AbortedBatches
-from ...proto.records.batch import RETRY_FLAG, Buffer, RecordBatchHeader, batches
+from ...proto.records.batch import Buffer, RecordBatchHeader, batches
+from ...proto.records.record_ranges import RECORDS_BYTES_MAX, record_ranges
+from ...proto.records.visibility import is_for_readers
 from ...proto.records_pb2 import ReadRequest, Record
 from ..bucket.downloading import Requester
-from ..delays.retry_copy import attempts_in
+from ..delays.retry_copy import copies_in
 from ..log.errors import LargeBatchError
 from ..log.reading.deferred_reads import DeferredReads, ReadDeferred
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
-from .batch_excerpt import RECORDS_BYTES_MAX, BatchExcerpts, record_ranges
+from .batch_excerpt import BatchExcerpts
 from .delivery import AcquiredRange, LogSlice
+from .retry_fence import RetryFence
 from .share_partition import SharePartition
 
 if TYPE_CHECKING:
@@ -48,15 +51,35 @@ class Read(NamedTuple):
     batches: Sequence[tuple[RecordBatchHeader, Buffer]]
 
 
-def with_copies(core: SharePartition, read: Read, group_id: str) -> LogSlice:
+class Jobs(NamedTuple):
+    """Records that a queue copies into its ladder or its dead-letter topic."""
+
+    records: dict[int, Record | str]  # by offset; for each that is missing, the reason
+    retry_offsets: Collection[int] = ()
+
+
+def with_copies(core: SharePartition, read: Read, group_id: str, partition: Partition) -> LogSlice:
     """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
     for header, batch in read.batches:
-        if header.attributes & RETRY_FLAG:
-            attempts = partial(attempts_in, batch, header, group_id)
+        if header.has_retries:
+            attempts = partial(_attempts_in, batch, header, group_id, core.retry_fence, partition)
             if not core.adopt(header.base_offset, header.last_offset, attempts):
                 earlier = [offsets for offsets in read.offsets.batches if offsets[0] < header.base_offset]
                 return LogSlice(read.offsets.start_offset, header.base_offset, earlier)
     return read.offsets
+
+
+def _attempts_in(
+    batch: Buffer, header: RecordBatchHeader, group_id: str, fence: RetryFence, partition: Partition
+) -> list[tuple[int, int | None]]:
+    """Returns the offset of each copy with its attempts, or with None if it is outdated or for another group."""
+    finished = fence.finished_in(header)
+    number = partition.topic_id_partition.partition
+    log_start_offset = partition.start_offset
+    return [
+        (offset, None if offset in finished or fence.repeats(origin, number, log_start_offset) else attempts)
+        for offset, attempts, origin in copies_in(batch, header, group_id)
+    ]
 
 
 class ShareReader:
@@ -200,21 +223,21 @@ async def read_copies(
     last_offset: int,
     timeout_ms: int,
     requester: Requester,
-) -> dict[int, Record | str]:
-    """Returns the decoded records from this offset on, at least that one; for each that is missing, the reason."""
+) -> Jobs:
+    """Returns the decoded records from this offset on, at least that one."""
     if offset < partition.start_offset:
-        return {offset: _DELETED}
+        return Jobs({offset: _DELETED})
     count = min(last_offset - offset + 1, _COPIED_RECORDS_MAX)
     number = partition.topic_id_partition.partition
     request = ReadRequest(topic=partition.topic, partition=number, offset=offset, max_records=count)
     try:
-        read = await forwarder.read(request, _COPIED_BYTES, timeout_ms, requester=requester)
+        read, retry_offsets = await forwarder.read_jobs(request, _COPIED_BYTES, timeout_ms, requester)
     except InvalidRecordError as error:
-        return {offset: str(error)}
+        return Jobs({offset: str(error)})
     if read.next_offset <= offset:
         raise OffsetNotAvailableError(f"offset {offset} of {partition} cannot be read yet")
     copies: dict[int, Record | str] = dict.fromkeys(range(offset, min(read.next_offset, offset + count)), _DELETED)
-    return copies | {record.offset: record for record in read.records}
+    return Jobs(copies | {record.offset: record for record in read.records}, retry_offsets)
 
 
 def _read_of(start_offset: int, end_offset: int, deliverable: Sequence[tuple[RecordBatchHeader, Buffer]]) -> Read:
@@ -246,5 +269,5 @@ def _deliverable(
     view = memoryview(outcome.records)
     for position, header in located_batches:
         is_aborted = aborted is not None and aborted.include(data, position, header)
-        if header.record_count and not header.is_control and not is_aborted:
+        if is_for_readers(header, is_aborted=is_aborted, with_retries=True):
             yield header, view[position : position + header.size_bytes]

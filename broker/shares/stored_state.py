@@ -44,12 +44,18 @@ class Snapshot(NamedTuple):
     lease_ms: int = LEASE_MS  # for how long that last leader may go on delivering after another one has loaded
     deleted: int = 0  # how many records the log has lost by retention or DeleteRecords before they were final
 
+    @property
+    def end_offset(self) -> int:
+        """The offset from which no record was delivered."""
+        return self.ranges[-1].last_offset + 1 if self.ranges else self.start_offset
+
 
 class LoadedState(NamedTuple):
     """`state_epoch` entitles its holder to write. It never repeats, not even after the group was deleted."""
 
     state_epoch: int
     snapshot: Snapshot
+    retry_fence: bytes = b""  # see `retry_fence.py`
 
 
 class StateWrite(NamedTuple):

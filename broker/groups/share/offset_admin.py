@@ -11,7 +11,7 @@ from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, TopicIdPartition
 from ...coordination.append_errors import error_of_append
 from ...coordination.batches import batch_size_bytes
-from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, snapshot_problem
+from ...shares.snapshot_codec import decode_snapshot, snapshot_problem
 from ..modern.membership import Refused
 from ..modern.topics_view import TopicMetadata, TopicsView
 from ..offset_removal import OffsetRemoval
@@ -209,6 +209,6 @@ def _reset(
         else:
             outcomes.append(Outcome())
             partition = TopicIdPartition(topic.topic_id, number)
-            state = encode_snapshot(snapshot._replace(log_epoch=epochs.get(partition, NONE_ID)))
-            changes[partition] = stored.reset(topic, number, state)
+            state = snapshot._replace(log_epoch=epochs.get(partition, NONE_ID))
+            changes[partition] = stored.reset(topic, number, state, shard.clock.wall_ms())
     return outcomes, {**stored.begun(begun.values(), starts), **changes}

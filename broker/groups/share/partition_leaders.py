@@ -3,7 +3,7 @@
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from ....base.background import run_together
 from ....base.timeouts import GrowingTimeouts
@@ -22,6 +22,13 @@ logger = logging.getLogger(__name__)
 LEADER_WAIT_MS: Final = 1_000
 """It grows for a leader that keeps missing it."""
 _ANY_START: Final = OpenStart(EARLIEST_TIMESTAMP, NONE_ID, read_committed=False)
+
+
+class Start(NamedTuple):
+    """Where a group begins in a partition."""
+
+    snapshot: Snapshot  # of which nothing was delivered yet
+    end_offset: int  # of the partition at that time
 
 
 class PartitionLeaders:
@@ -51,15 +58,15 @@ class PartitionLeaders:
 
     async def start_offsets(
         self, group_id: str, wanted: Mapping[TopicIdPartition, OpenStart], timeout_ms: int | None = None
-    ) -> dict[TopicIdPartition, Snapshot]:
-        """Returns the snapshots of partitions of which nothing was delivered yet."""
+    ) -> dict[TopicIdPartition, Start]:
+        """Looks up these starts."""
         requests = {
             partition: partition_request(partition, timestamp=timestamp, leader_epoch=epoch, read_committed=committed)
             for partition, (timestamp, epoch, committed) in wanted.items()
         }
         answers = await self._ask_all(ShareStateRequest.START, group_id, requests, timeout_ms)
         return {
-            partition: Snapshot(answer.start_offset, log_epoch=answer.leader_epoch)
+            partition: Start(Snapshot(answer.start_offset, log_epoch=answer.leader_epoch), answer.end_offset)
             for partition, answer in answers.items()
         }
 
@@ -70,9 +77,9 @@ class PartitionLeaders:
 
         The metadata may lag, so it counts only if the leader does not answer.
         """
-        snapshots = await self.start_offsets(group_id, dict.fromkeys(partitions, _ANY_START))
+        starts = await self.start_offsets(group_id, dict.fromkeys(partitions, _ANY_START))
         return {
-            partition: snapshots[partition].log_epoch if partition in snapshots else self.leader_epoch_of(partition)
+            partition: starts[partition].snapshot.log_epoch if partition in starts else self.leader_epoch_of(partition)
             for partition in partitions
         }
 

@@ -15,14 +15,15 @@ from ....proto.identifiers import NONE_ID, TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
 from ...coordination.metadata_refresh import MetadataRefresh
 from ...replication.partition_request import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
+from ...shares.retry_fence import NO_FENCE, encode_fence
 from ...shares.snapshot_codec import encode_snapshot
 from ...shares.state_requests import partition_of
-from ...shares.stored_state import EncodedWrite
+from ...shares.stored_state import EncodedWrite, Snapshot
 from ..group import Group
 from ..modern.topics_view import TopicMetadata
 from ..shard import GroupShard
 from .group import ShareGroup
-from .partition_leaders import LEADER_WAIT_MS, PartitionLeaders
+from .partition_leaders import LEADER_WAIT_MS, PartitionLeaders, Start
 from .state_appends import append, commit
 from .stored_partitions import NO_STARTS, Starts, StoredPartitions
 from .stored_records import OpenStart
@@ -66,12 +67,12 @@ class StateKeeper:
         if not wanted:
             return NO_STARTS
         known = shard.context.factory.settings.of(group_id)
-        states, settings = await run_together(
+        starts, settings = await run_together(
             look_up_starts(self.leaders, group_id, wanted, known, shard.clock), self.current_settings(shard, group_id)
         )
         if settings != known:
-            states = await look_up_starts(self.leaders, group_id, wanted, settings, shard.clock)
-        return Starts(states, settings.share_auto_offset_reset == "latest")
+            starts = await look_up_starts(self.leaders, group_id, wanted, settings, shard.clock)
+        return starts
 
     async def current_settings(self, shard: GroupShard, group_id: str) -> GroupSettings:
         """Returns the group's settings, after a brief wait for the latest metadata.
@@ -92,9 +93,8 @@ class StateKeeper:
         settings = await self.current_settings(shard_and_group[0], group_id)
         if not settings.rewinds_unused_partitions:
             return ErrorCode.NONE
-        start = (await look_up_starts(self.leaders, group_id, (partition,), settings, shard_and_group[0].clock))[
-            partition
-        ]
+        starts = await look_up_starts(self.leaders, group_id, (partition,), settings, shard_and_group[0].clock)
+        start = starts.states[partition]
         if isinstance(start, OpenStart):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
         if isinstance(shard_and_group := self.find(group_id), ErrorCode):
@@ -116,14 +116,14 @@ class StateKeeper:
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not (wanted := shard_and_group[1].stored.open_starts(partitions)):
             return
-        snapshots = await self.leaders.start_offsets(group_id, wanted)
+        found = await self.leaders.start_offsets(group_id, wanted)
         if isinstance(shard_and_group := self.find(group_id), ErrorCode):
             return
         shard = shard_and_group[0]
         stored = shard_and_group[1].stored
         changes = {
-            partition: stored.partitions[partition]._replace(state=encode_snapshot(snapshots[partition]))
-            for partition, start in stored.open_starts(snapshots).items()
+            partition: stored.partitions[partition]._replace(state=encode_snapshot(found[partition].snapshot))
+            for partition, start in stored.open_starts(found).items()
             if start == wanted[partition]
         }
         append(shard, stored, changes)
@@ -148,7 +148,9 @@ class StateKeeper:
             return SharePartitionResponse(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if error := await commit(shard, group.stored, {partition: loaded}):
             return SharePartitionResponse(error_code=error)
-        return SharePartitionResponse(state_epoch=loaded.state_epoch, snapshot=loaded.state)
+        return SharePartitionResponse(
+            state_epoch=loaded.state_epoch, snapshot=loaded.state, retry_fence=loaded.retry_fence
+        )
 
     async def write(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
         """Stores the writes, in a single append if they fit."""
@@ -192,6 +194,12 @@ async def confirmed(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:
     )
 
 
+def _fence_of(start: Start, wall_ms: int) -> bytes:
+    """Returns the fence of a group that begins. Any retries with its name are those of a queue that was deleted."""
+    finished = start.snapshot._replace(start_offset=start.end_offset)
+    return encode_fence(NO_FENCE.moved(finished, Snapshot(0), wall_ms))
+
+
 def _existing(shard: GroupShard, names: Collection[str]) -> list[TopicMetadata]:
     return [topic for name in dict.fromkeys(names) if (topic := shard.context.factory.topics.topic(name)) is not None]
 
@@ -212,7 +220,7 @@ async def look_up_starts(
     partitions: Collection[TopicIdPartition],
     settings: GroupSettings,
     clock: Clock,
-) -> dict[TopicIdPartition, bytes | OpenStart]:
+) -> Starts:
     """Finds where a share group starts in new partitions, by `share.auto.offset.reset` at the time of the join.
 
     Kafka looks up the start at the first fetch, and stores it with the first acknowledgement. It therefore skips
@@ -220,8 +228,7 @@ async def look_up_starts(
     the partitions. If a leader is unreachable, the time and leader epoch of the join are stored instead (`OpenStart`),
     and the offset is looked up from them later.
 
-    Returns the initial state of each partition. The call takes at most `LEADER_WAIT_MS`, unless a leader is known to be
-    slow.
+    The call takes at most `LEADER_WAIT_MS`, unless a leader is known to be slow.
     """
     reset = settings.share_auto_offset_reset
     read_committed = settings.share_isolation_level == "read_committed"
@@ -232,7 +239,7 @@ async def look_up_starts(
     }
     ends_ms = clock.monotonic_ms() + LEADER_WAIT_MS
     now = OpenStart(timestamp, NONE_ID, read_committed)
-    snapshots = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
+    found = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
     # The start must be looked up. With offset 0, records that were deleted before the join would count as lost jobs.
     if reset == "earliest":
         later = dict.fromkeys(partitions, now)
@@ -240,13 +247,15 @@ async def look_up_starts(
         left = {
             partition: start
             for partition, start in later.items()
-            if partition not in snapshots and leaders.leader_of(partition) is not None
+            if partition not in found and leaders.leader_of(partition) is not None
         }
         if not left:
             break
         await asyncio.sleep(_PAUSE_MS / 1000)
-        snapshots |= await leaders.start_offsets(group_id, left, left_ms)
-    return {
-        partition: encode_snapshot(snapshots[partition]) if partition in snapshots else later[partition]
+        found |= await leaders.start_offsets(group_id, left, left_ms)
+    states = {
+        partition: encode_snapshot(found[partition].snapshot) if partition in found else later[partition]
         for partition in partitions
     }
+    fences = {partition: _fence_of(start, clock.wall_ms()) for partition, start in found.items() if start.end_offset}
+    return Starts(states, reset == "latest", fences)

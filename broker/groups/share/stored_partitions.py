@@ -7,7 +7,7 @@ and stores where the group begins before a heartbeat with a new topic reaches th
     a load      takes a new state epoch, unless a later leader has loaded
     a write     needs that state epoch, and replaces only the snapshots of earlier writes
     an update   also needs the write that it follows to be the last one
-    a reset     ends the state epoch
+    a reset     ends the state epoch, and moves the fence for retries
 """
 
 import logging
@@ -21,6 +21,7 @@ from ....proto.kafka_types import WireError
 from ...coordination.effects import StateRecord
 from ...coordination.keys import id_in_key
 from ...coordination.replay import LogRecord
+from ...shares.retry_fence import decode_fence, encode_fence
 from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, used_by
 from ...shares.stored_state import EncodedWrite, Snapshot
 from ..modern.topics_view import TopicMetadata
@@ -28,6 +29,9 @@ from .stored_records import (
     KEY_PREFIX,
     OpenStart,
     StoredPartition,
+    fence_in,
+    fence_key,
+    fence_record,
     is_known_stored_value,
     parse_stored_key,
     parse_stored_value,
@@ -49,6 +53,7 @@ class Starts(NamedTuple):
 
     states: Mapping[TopicIdPartition, bytes | OpenStart] = MappingProxyType({})
     is_latest: bool = False
+    retry_fences: Mapping[TopicIdPartition, bytes] = MappingProxyType({})  # of those that have records
 
 
 NO_STARTS: Final = Starts()
@@ -87,11 +92,16 @@ class StoredPartitions:
             self.changed_ms = {key: time_ms for key, time_ms in self.changed_ms.items() if key in self.topic_ids()}
 
     def records(self, partition: TopicIdPartition, new: StoredPartition | None) -> list[StateRecord]:
-        """Returns the record of a change, and then the tombstones of the updates that it replaces."""
+        """Returns the record of a change, then that of a new fence, and the tombstones of the replaced updates."""
         record = stored_record(self.group_id, partition, new)
         old = self.partitions.get(partition)
         replaced = 0 if old is None or (new is not None and new.updates) else len(old.updates)
-        return [record, *(StateRecord(update_key(record.key, number + 1), None) for number in range(replaced))]
+        records = [record]
+        retry_fence = b"" if new is None else new.retry_fence
+        if retry_fence != (b"" if old is None else old.retry_fence):
+            records.append(fence_record(self.group_id, partition, retry_fence))
+        records += (StateRecord(update_key(record.key, number + 1), None) for number in range(replaced))
+        return records
 
     def tombstones(self) -> list[StateRecord]:
         return [record for partition in self.partitions for record in self.records(partition, None)]
@@ -118,6 +128,7 @@ class StoredPartitions:
                 starts.states.get(partition, FROM_FIRST_RECORD),
                 first_count,
                 is_at_latest=starts.is_latest and partition in starts.states,
+                retry_fence=starts.retry_fences.get(partition, b""),
             )
             for partition, first_count in self._missing(topics)
         }
@@ -168,7 +179,9 @@ class StoredPartitions:
         if isinstance(state, bytes) and leader_epoch > stored.leader_epoch:
             # That leader has written nothing, or a reset has replaced it. But it may still deliver.
             state = used_by(state, stored.leader_epoch)
-        return StoredPartition(state, stored.partition_count, leader_epoch, state_epoch, NONE_ID, stored.is_at_latest)
+        return stored._replace(
+            state=state, leader_epoch=leader_epoch, state_epoch=state_epoch, sequence=NONE_ID, updates=()
+        )
 
     def check(self, partition: TopicIdPartition, state_epoch: int) -> ErrorCode:
         """Returns NONE if the holder of this state epoch may write."""
@@ -187,8 +200,8 @@ class StoredPartitions:
             if error is ErrorCode.NONE and sequence > (last := self.partitions[partition]).sequence:
                 if not base_sequence:
                     is_at_latest = last.is_at_latest and _has_same_records(last.state, snapshot)
-                    changes[partition] = StoredPartition(
-                        snapshot, last.partition_count, last.leader_epoch, state_epoch, sequence, is_at_latest
+                    changes[partition] = last._replace(
+                        state=snapshot, sequence=sequence, is_at_latest=is_at_latest, updates=()
                     )
                 elif base_sequence == last.sequence:
                     changes[partition] = _with_update(last, sequence, snapshot)
@@ -199,12 +212,16 @@ class StoredPartitions:
 
     # --- operators ---
 
-    def reset(self, topic: TopicMetadata, number: int, snapshot: bytes) -> StoredPartition:
+    def reset(self, topic: TopicMetadata, number: int, snapshot: Snapshot, wall_ms: int) -> StoredPartition:
         """Returns what a partition becomes if an operator sets its state."""
         stored = self.partitions.get(TopicIdPartition(topic.topic_id, number))
-        if stored is None:
-            return StoredPartition(snapshot, topic.partition_count)
-        return StoredPartition(snapshot, stored.partition_count, stored.leader_epoch)
+        stored = stored or StoredPartition(FROM_FIRST_RECORD, topic.partition_count)
+        state = stored.current_state()
+        before = decode_snapshot(state) if isinstance(state, bytes) else Snapshot(0)
+        retry_fence = encode_fence(decode_fence(stored.retry_fence).moved(before, snapshot, wall_ms))
+        return StoredPartition(
+            encode_snapshot(snapshot), stored.partition_count, stored.leader_epoch, retry_fence=retry_fence
+        )
 
 
 def _with_update(stored: StoredPartition, sequence: int, update: bytes) -> StoredPartition:
@@ -259,7 +276,8 @@ class StoredReplay:
             try:
                 if (name := parse_stored_key(key)) is not None:
                     partition = self._with_updates(key, parse_stored_value(self._values[key]))
-                    stored.partitions[name[1]] = partition
+                    retry_fence = fence_in(self._values.get(fence_key(key), b""))
+                    stored.partitions[name[1]] = partition._replace(retry_fence=retry_fence)
                     last_key = update_key(key, len(partition.updates)) if partition.updates else key
                     topic_id = name[1].topic_id
                     stored.changed_ms[topic_id] = max(stored.changed_ms.get(topic_id, 0), self._written_ms[last_key])

@@ -2,10 +2,11 @@
 
 One record holds a snapshot, and each update since then has a numbered key of its own. So compaction may drop all but
 the last record of each key. The next snapshot deletes the updates. Kafka has no such records, and its tools skip the
-key's version.
+key's version. The `RetryFence` seldom changes, so it has a key of its own too.
 
-    key     version, group id, topic id, partition, and for an update its number from 1 on
-    value   version, state epoch, leader epoch, sequence, partition count, flags, then a snapshot, update or open start
+    key     version, group id, topic id, partition, and for an update its number from 1 on, or 0 for the fence
+    value   version, state epoch, leader epoch, sequence, partition count, flags, then a snapshot, an update, an open
+            start or a fence
 """
 
 import struct
@@ -48,6 +49,7 @@ class StoredPartition(NamedTuple):
     sequence: int = NONE_ID  # of the last write in this state epoch
     is_at_latest: bool = False  # it is still where `share.auto.offset.reset=latest` has put it
     updates: tuple[bytes, ...] = ()  # encoded; they came after `state`, in this state epoch
+    retry_fence: bytes = b""  # encoded
 
     def current_state(self) -> bytes | OpenStart:
         """Returns the state with its updates."""
@@ -60,16 +62,36 @@ class StoredPartition(NamedTuple):
 
 def stored_record(group_id: str, partition: TopicIdPartition, stored: StoredPartition | None) -> StateRecord:
     """Returns the record of the last update if there is one, else that of the state, or with None its tombstone."""
-    key = KEY_PREFIX + encoded_string(group_id) + _PARTITION.pack(partition.topic_id.bytes, partition.partition)
+    key = _key_of(group_id, partition)
     if stored is None:
         return StateRecord(key, None)
-    state, partition_count, leader_epoch, state_epoch, sequence, is_at_latest, updates = stored
+    state, partition_count, leader_epoch, state_epoch, sequence, is_at_latest, updates, _ = stored
     if updates:
         key = update_key(key, len(updates))
         state = updates[-1]
     flags = _IS_OPEN * isinstance(state, OpenStart) | _IS_AT_LATEST * is_at_latest
     head = _HEAD.pack(_VALUE_VERSION, state_epoch, leader_epoch, sequence, partition_count, flags)
     return StateRecord(key, head + (state if isinstance(state, bytes) else _OPEN_START.pack(*state)))
+
+
+def fence_record(group_id: str, partition: TopicIdPartition, retry_fence: bytes) -> StateRecord:
+    """Returns the record of an encoded fence, or with b"" its tombstone."""
+    head = _HEAD.pack(_VALUE_VERSION, NONE_ID, NONE_ID, NONE_ID, 0, 0)
+    return StateRecord(fence_key(_key_of(group_id, partition)), head + retry_fence if retry_fence else None)
+
+
+def fence_in(value: bytes) -> bytes:
+    """Returns the encoded fence from the value of its record."""
+    return value[_HEAD.size :]
+
+
+def _key_of(group_id: str, partition: TopicIdPartition) -> bytes:
+    return KEY_PREFIX + encoded_string(group_id) + _PARTITION.pack(partition.topic_id.bytes, partition.partition)
+
+
+def fence_key(key: bytes) -> bytes:
+    """Returns the key of the fence. `key` is that of the snapshot."""
+    return update_key(key, 0)
 
 
 def update_key(key: bytes, number: int) -> bytes:
@@ -80,7 +102,7 @@ def update_key(key: bytes, number: int) -> bytes:
 def parse_stored_key(key: bytes, *, with_updates: bool = False) -> tuple[str, TopicIdPartition] | None:
     """Returns the group and the partition of a key that begins with `KEY_PREFIX`.
 
-    :param with_updates: without it, the key of an update gives None
+    :param with_updates: without it, the key of an update or a fence gives None
     :raises WireError: the bytes are malformed
     """
     reader = record_reader(key)

@@ -115,6 +115,8 @@ def test_the_backup_of_a_release_is_restored(archive: Path, tmp_path: Path) -> N
             assert json.loads((tmp_path / "backup" / "cluster.json").read_bytes())["version"] >= 13
         klamm(cluster, "restore", str(tmp_path / "backup"))
         check_content(archive, cluster, ORDERS)
+        if is_at_least(archive, "0.1.dev4006"):
+            check_that_no_retry_is_an_event(admin_login(cluster))
 
 
 def test_the_week_that_a_backup_has_inherited_is_not_restored(archive: Path, tmp_path: Path) -> None:

@@ -198,7 +198,7 @@ MUTANTS: Final = (
             (
                 "    ends_ms = ",
                 '    if reset == "latest":\n'
-                "        return dict.fromkeys(partitions, OpenStart(-1, -1, False))\n"
+                "        return Starts(dict.fromkeys(partitions, OpenStart(-1, -1, False)), True)\n"
                 "    ends_ms = ",
             ),
         ),

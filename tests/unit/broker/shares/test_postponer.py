@@ -64,7 +64,8 @@ async def test_a_back_off_counts_on_and_a_delay_does_not_in_a_compressed_topic(l
             assert not await release(leader, member, 3 * turn, 3 * turn + 2, delay_ms)
             assert leader.store.snapshots[leader.partition()] == Snapshot(3 * turn + 3)
             await come_back(ladder, 3 * turn + 6)
-        own = [("__delay.copies", b"4"), ("__delay.group", b"g"), ("__delay.attempts", b"3")]
+        own = [("__delay.origin", b"0:2:0"), ("__delay.copies", b"4")]
+        own += [("__delay.group", b"g"), ("__delay.attempts", b"3")]
         assert ladder.records("t", 0)[-1].headers[:-1] == [("trace", None), *own]
 
 

@@ -54,7 +54,7 @@ class Queue:
             return []
         read = self._reader.read(offset, count, READ_BYTES_MAX, BROKER, min_one_batch=True)
         assert isinstance(read, Read)
-        ranges = self.core.acquire(demand, with_copies(self.core, read, "g"), 0)
+        ranges = self.core.acquire(demand, with_copies(self.core, read, "g", Mock()), 0)
         self._reader.batches_for(read, ranges)
         return [offset for first, last, _ in ranges for offset in range(first, last + 1)]
 

@@ -397,6 +397,7 @@ def test_updates_outlive_repeats_moves_and_compaction_and_end_with_their_snapsho
             assert (await world.load()).snapshot == Snapshot(0, ranges)
         elif end == "reset":
             assert await world.reset(Snapshot(7)) is NONE
+            records += 1  # the fence for retries
         else:
             with pytest.MonkeyPatch.context() as patch:
                 if end == "snapshot without tombstones":
