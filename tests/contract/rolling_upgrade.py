@@ -8,11 +8,15 @@ Once, brokers and controllers share their processes, and once they do not.
 The earlier build is the previous release (earlier_build.py). The variable BEFORE names another commit.
 
 No acked record is lost, duplicated or reordered, committed offsets stay, and no client drops a record. A transaction is
-open during each exchange, and ends as its producer wants. pytest does not find this file by itself, because it installs
-the earlier build first.
+open during each exchange, and ends as its producer wants, and the retry of a job is on its way. The `klamm` commands
+of both builds, with their SDKs, read and back up the mixed cluster and the upgraded one.
+
+pytest does not find this file by itself, because it installs the earlier build first.
 """
 
 import os
+import subprocess
+import sys
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
@@ -24,8 +28,9 @@ from contract.earlier_build import earlier_build
 from contract.kafka_clients import NEVER_FENCED_ALIVE
 from contract.open_transactions import OpenTransactions
 from contract.share_consumers import accept, send, worker
+from contract.waiting_retries import TOPIC, WaitingRetries
 from harness.klamm_command import run_klamm
-from harness.waiting import WAIT_MS, WAIT_S
+from harness.waiting import COMMAND_TIMEOUT_S, WAIT_MS, WAIT_S
 from klamm.client import Admin, NewTopic, ShareConsumer
 from klamm.cluster.features import METADATA_VERSION
 from klamm.deploy.local import LocalCluster
@@ -74,6 +79,18 @@ def exchange(cluster: LocalCluster, node: int | str) -> None:
     cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S, what="a healthy cluster")
 
 
+def check_both_commands(cluster: LocalCluster, before: Path, jobs: list[bytes], folder: Path) -> None:
+    """Neither build takes a retry for an event, and this one continues the backup of the earlier one."""
+
+    def klamm(python: Path, *arguments: str | Path) -> bytes:
+        command = [python, "-P", "-m", "klamm.cli", *arguments, "--bootstrap-servers", cluster.bootstrap_servers]
+        return subprocess.check_output(command, timeout=COMMAND_TIMEOUT_S)
+
+    for python in (before, Path(sys.executable)):
+        assert klamm(python, "consume", TOPIC, "--offset", "start:end").splitlines() == jobs
+        klamm(python, "backup", folder, "--topic", TOPIC)
+
+
 def join_queue(cluster: LocalCluster) -> ShareConsumer:
     return ShareConsumer("jobs", group_id="jobs", bootstrap_servers=cluster.bootstrap_servers)
 
@@ -110,7 +127,7 @@ def check_share_groups(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.parametrize("nodes", [COMBINED, SEPARATE], ids=["combined", "separate"])
-def test_nodes_are_exchanged_one_by_one_and_back(before: Path, nodes: Sequence[int | str]) -> None:
+def test_nodes_are_exchanged_one_by_one_and_back(before: Path, nodes: Sequence[int | str], tmp_path: Path) -> None:
     versions = Versions(before)
     is_combined = nodes is COMBINED
     with (
@@ -121,17 +138,20 @@ def test_nodes_are_exchanged_one_by_one_and_back(before: Path, nodes: Sequence[i
     ):
         load.wait_for_progress()
         transactions = OpenTransactions(cluster)
-        for node in nodes:
+        retries = WaitingRetries(cluster)
+        for count, node in enumerate(nodes, 1):
             versions.old ^= {node}
-            with transactions.one():
+            with transactions.one(), retries.one():
                 exchange(cluster, node)
             print(f"node {node} is {'old' if node in versions.old else 'new'}", flush=True)
             load.wait_for_progress()
+            if count in (len(nodes) - 1, len(nodes)):  # one node is old, and then none
+                check_both_commands(cluster, before, retries.jobs, tmp_path / f"backup-{count}")
         finalize(cluster)
         load.wait_for_progress()
         check_share_groups(cluster)
         for node in dict.fromkeys(nodes):  # each one opens what it has stored at both levels
-            with transactions.one():
+            with transactions.one(), retries.one():
                 exchange(cluster, node)
             load.wait_for_progress()
         transactions.check()
