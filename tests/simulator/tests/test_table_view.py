@@ -4,7 +4,7 @@ import asyncio
 import gc
 import weakref
 from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from random import Random
 from typing import Any
 
@@ -205,6 +205,24 @@ def test_it_drops_keys_that_were_trimmed_while_their_records_waited_in_its_buffe
             assert view == {}
 
     play(story)
+
+
+def test_it_gets_keys_back_whose_trim_a_new_leader_has_missed() -> None:
+    async def scenario(topic: Tiered) -> None:
+        await topic.write(3)
+        async with AsyncTableView("t", bootstrap_servers=topic.world.bootstrap_servers) as view:
+            leader = topic.leader_node
+            [follower] = [node for node in topic.world.brokers.values() if node is not leader]
+            follower.kill()
+            await asyncio.sleep(10)
+            with suppress(KafkaTimeoutError):
+                await topic.admin.delete_records({("t", 0): 2}, timeout_ms=1000)
+            await until(lambda: len(view) == 1)
+            leader.kill()
+            follower.start()
+            await until(lambda: len(view) == 3)
+
+    with_topic(scenario, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}, brokers=2)
 
 
 def test_it_follows_the_retention_without_a_new_load(caplog: pytest.LogCaptureFixture) -> None:
