@@ -375,7 +375,6 @@ def test_a_consumer_is_sent_to_a_replica_in_its_rack(tmp_path: Path, aware: bool
     run(tmp_path, test, racks=("a", "b", "c", "c"), rack_aware_fetch=aware)
 
 
-@pytest.mark.hole("empty-batches")
 def test_an_offset_in_a_segment_that_compaction_left_empty_brings_the_next_records(tmp_path: Path) -> None:
     """kafka-go repeats the same offset as long as an answer has batches but no records."""
 
