@@ -42,6 +42,7 @@ DEBIAN_PACKAGES: Final = {
 CONDA_PACKAGES: Final = {
     "actionlint": "actionlint shellcheck",
     "cc": "gcc=16",
+    "go": "go=1.27",
     "helm": "kubernetes-helm",
     "javac": "openjdk=25",
     "mvn": "--no-deps maven",

@@ -82,8 +82,8 @@ def sdk(job: Job) -> None:
 
 @job_in("areas")
 def clients(job: Job) -> None:
-    """confluent-kafka, kafka-python, aiokafka and kcat."""
-    job.install("kcat")
+    """confluent-kafka, kafka-python, aiokafka, kcat, kafka-go and franz-go."""
+    job.install("go", "kcat")
     job.tests()
 
 

@@ -1,4 +1,4 @@
-"""Reads a partition for Kafka's clients, which get gaps in place of retries and empty batches (rule 52).
+"""Reads a partition for Kafka's clients, which get gaps in place of retries and empty batches (rule 53).
 
 They do not know `RETRY_FLAG`, and kafka-go fails on empty batches: it panics at two in a row, and starts again at
 offset 1 if a response has nothing else. It also asks for the same offset forever if the batch there has no record left

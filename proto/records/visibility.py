@@ -1,7 +1,7 @@
 """Says which batches of a log hold records for readers. Every reader asks here, so that all see the same. Pure.
 
 A log also holds the markers of transactions, aborted records, the retries of queues' jobs, and batches that compaction
-has emptied. They take up offsets, which readers see as gaps (rule 52).
+has emptied. They take up offsets, which readers see as gaps (rule 53).
 """
 
 import struct

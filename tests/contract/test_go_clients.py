@@ -7,7 +7,7 @@ from klamm.client import Admin, ConfigResource, NewTopic, Producer, ShareConsume
 from klamm.deploy.local import LocalCluster
 from klamm.testing import Kit
 
-pytestmark = [pytest.mark.rules("52"), pytest.mark.timeout(1200)]  # the first build of the libraries takes minutes
+pytestmark = [pytest.mark.rules("53"), pytest.mark.timeout(1200)]  # the first build of the libraries takes minutes
 
 COMPACTED = {"cleanup.policy": "compact", "max.compaction.lag.ms": "3600000"}
 

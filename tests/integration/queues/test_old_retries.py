@@ -120,7 +120,7 @@ def test_a_job_that_fails_again_after_a_reset_is_retried(queue):
     assert queue.run_all() == [b"job"]
 
 
-@pytest.mark.rules("52")
+@pytest.mark.rules("53")
 def test_read_and_the_kit_skip_retries_and_a_dead_letter_copies_one(cluster, queue):
     queue.add(b"job", "due")
     with grpc.insecure_channel(cluster.bootstrap_servers) as channel:
@@ -132,7 +132,7 @@ def test_read_and_the_kit_skip_retries_and_a_dead_letter_copies_one(cluster, que
     assert [record.value for record in queue.kit.topic("dlq.workers").wait_for(1)] == [b"job"]
 
 
-@pytest.mark.rules("52")
+@pytest.mark.rules("53")
 @pytest.mark.parametrize("end", ["finished", "deleted"])
 def test_compaction_keeps_the_key_of_a_retry_and_the_retry_while_its_queue_needs_it(queue, end):
     def compact_with(value):

@@ -61,7 +61,7 @@ def test_only_its_queue_gets_a_restored_retry(tmp_path: Path, is_behind_open_tra
             assert (job.value, job.record.offset) == (b"forwarded", unfinished.record.offset)
 
 
-@pytest.mark.rules("52")
+@pytest.mark.rules("53")
 def test_a_retry_that_waits_during_the_backup_stays_a_retry(tmp_path: Path) -> None:
     with one_node() as old:
         servers = old.bootstrap_servers

@@ -12,7 +12,7 @@ not read it (rule 41). A batch without records stays, empty, if the state of a p
 `transaction_filter.py` says what happens to transactions.
 
 The retries of a queue's jobs are no records for readers. So they replace nothing, and nothing replaces them. They stay
-until the queues have finished them (rule 52).
+until the queues have finished them (rule 53).
 """
 
 from collections.abc import Callable, Mapping

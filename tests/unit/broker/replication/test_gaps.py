@@ -51,7 +51,7 @@ def test_records_and_the_markers_of_transactions_are_not_copied():
     assert isinstance(Log("xtx").read(0)[0], memoryview)
 
 
-@pytest.mark.rules("52")
+@pytest.mark.rules("53")
 def test_only_records_and_the_markers_of_transactions_are_sent():
     assert Log("rxrreecxtre").offsets(0) == [1, 7, 8]
 
