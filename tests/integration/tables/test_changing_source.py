@@ -274,6 +274,15 @@ def test_a_sink_goes_on_without_the_option_after_it_has_accepted_a_change(tmp_pa
     assert lake.read("id") == [(0,), (1,), (2,)]
 
 
+@pytest.mark.parametrize("details", ["", '[{"id": "int32"}, 1]'], ids=["none", "of another layout"])
+def test_a_table_without_the_types_of_its_columns_still_notices_a_rename(tmp_path: Path, details: str) -> None:
+    lake = SinkLake(tmp_path, upsert=True)
+    lake.commit(event("c", [ID, TENANT], 1, 7))
+    lake.open().main.set_property("klamm.database-layout-details", details)
+    with pytest.raises(SinkError, match="was renamed to 'owner'"):
+        lake.commit(event("c", [ID, field("owner", "int32")], 2, 8, lsn=2))
+
+
 def test_an_event_that_is_sent_again_does_not_look_like_a_narrower_type(copy: Copy) -> None:
     old = event("c", [ID, decimal_field("price", 10, 2)], 1, "AQ==", lsn=1)
     new = event("c", [ID, decimal_field("price", 12, 4)], 2, "AQ==", lsn=2)
