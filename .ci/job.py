@@ -42,7 +42,7 @@ DEBIAN_PACKAGES: Final = {
 CONDA_PACKAGES: Final = {
     "actionlint": "actionlint shellcheck",
     "cc": "gcc=16",
-    "go": "go=1.27",
+    "go": "go",  # it downloads the version that go.mod names
     "helm": "kubernetes-helm",
     "javac": "openjdk=25",
     "mvn": "--no-deps maven",
