@@ -238,7 +238,9 @@ class Uploader:
 
         When in doubt it returns True, because the result is used to limit the memory of the uploads.
         """
-        may_copy_again = self.is_review_due or self.history.damaged or self.partition.config.compacted
+        was_compacted = compaction_marks(self._log).cleaned_by > self.partition.bucket.record.end_offset
+        is_compacted = self.partition.config.compacted or was_compacted
+        may_copy_again = self.is_review_due or self.history.damaged or is_compacted
         return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
 
     def _check(self) -> None:
@@ -306,14 +308,15 @@ class Uploader:
         log = self._log
         if not objects or (partition.config.remote_log_copy_disable and partition.bucket.is_continued):
             return objects
+        # Compaction may have dropped a tombstone before it was uploaded, whatever the topic's policy is now. With the
+        # old objects, a restore would then bring the deleted key back.
+        if not partition.bucket.record.is_tiered and compaction_marks(log).removed_below > end_of(objects[-1]):
+            return []
         if partition.config.compacted:
-            # Compaction may have dropped a tombstone before it was uploaded. With the old objects, a restore would then
-            # bring the deleted key back.
-            lacks_tombstones = compaction_marks(log).removed_below > end_of(objects[-1])
             is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
             # After an unclean election, no object can be kept. Even the first may lack a record that compaction removed
             # in favor of a newer one, which is now lost.
-            if lacks_tombstones or is_large or not partition.bucket.is_continued:
+            if is_large or not partition.bucket.is_continued:
                 return []
         if self._is_erasure_due(objects, start):
             return []
@@ -410,8 +413,7 @@ class Uploader:
             self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
             # those newer records, or the bucket would have no value for their keys.
-            cleaned_by = compaction_marks(log).cleaned_by if partition.config.compacted else 0
-            if offset >= max(up_to or 0, cleaned_by):
+            if offset >= max(up_to or 0, compaction_marks(log).cleaned_by):
                 break
             stable_offset = partition.last_stable_offset
         self._unfinished_basis = None

@@ -231,13 +231,49 @@ def test_the_copy_of_a_compacted_topic_does_not_grow() -> None:
     with_topic(scenario, {"cleanup.policy": "compact", "segment.bytes": "1000"}, brokers=1)
 
 
-def test_the_bucket_never_lacks_a_compacted_record_and_also_the_one_that_replaced_it() -> None:
+async def set_policy(it: Tiered, policy: str) -> None:
+    async with AsyncAdmin(bootstrap_servers=it.world.bootstrap_servers) as admin:
+        await admin.alter_configs([ConfigResource("TOPIC", "t", {"cleanup.policy": policy})])
+    await it.world.until(lambda: it.leader.config.compacted == (policy == "compact"), "the leader knows the policy")
+
+
+def test_the_bucket_loses_a_deleted_key_even_if_compaction_was_on_only_between_two_uploads() -> None:
+    async def scenario(it: Tiered) -> None:
+        world = it.world
+
+        async def bucket_has_the_key() -> bool:
+            listed = await ObjectList.load(world.bucket, it.leader.bucket.record, None)
+            return any(b"12 Mill Lane" in world.bucket.objects[entry.key] for entry in listed.objects)
+
+        async with AsyncProducer(bootstrap_servers=world.bootstrap_servers) as producer:
+            await producer.send_and_wait("t", b"12 Mill Lane", key=b"ann")
+            for number in range(20):
+                await producer.send_and_wait("t", bytes(100), key=b"%d" % number)
+            await world.until(lambda: it.leader.bucket.record.end_offset > 0, "the key is uploaded")
+            assert await bucket_has_the_key()
+            world.bucket.is_down = True
+            await set_policy(it, "compact")
+            tombstone = await producer.send_and_wait("t", None, key=b"ann")
+            while it.leader.log.state.removed_below <= tombstone.offset:
+                await producer.send_and_wait("t", bytes(100), key=b"busy")
+                await asyncio.sleep(1)
+        await set_policy(it, "delete")
+        world.bucket.is_down = False
+        await world.until(lambda: it.leader.bucket.record.end_offset > tombstone.offset, "the uploads go on")
+        assert not await bucket_has_the_key()
+
+    with_topic(scenario, {"segment.bytes": "1000", "delete.retention.ms": "1"}, brokers=1)
+
+
+@pytest.mark.parametrize("later_policy", ["compact", "delete"])
+def test_the_bucket_never_lacks_a_compacted_record_and_also_the_one_that_replaced_it(later_policy: str) -> None:
     async def scenario(it: Tiered) -> None:
         it.world.bucket.is_down = True
         async with AsyncProducer(bootstrap_servers=it.world.bootstrap_servers) as producer:
             for number in range(60):  # each segment keeps some of its records
                 await producer.send_and_wait("t", bytes(100), key=b"%d" % (number * (number % 2)))
         await it.world.until(lambda: it.leader.log.compaction.cleaned_to > 50, "it is compacted")
+        await set_policy(it, later_policy)
         it.world.bucket.is_down = False
         await it.world.until(lambda: bool(it.leader.bucket.record.newest), "an upload is committed")
         assert it.leader.bucket.record.end_offset >= it.leader.log.compaction.cleaned_to
