@@ -116,14 +116,14 @@ class StateKeeper:
         shard_and_group = self.find(group_id)
         if isinstance(shard_and_group, ErrorCode) or not (wanted := shard_and_group[1].stored.open_starts(partitions)):
             return
-        found = await self.leaders.start_offsets(group_id, wanted)
+        looked_up = await self.leaders.start_offsets(group_id, wanted)
         if isinstance(shard_and_group := self.find(group_id), ErrorCode):
             return
         shard = shard_and_group[0]
         stored = shard_and_group[1].stored
         changes = {
-            partition: stored.partitions[partition]._replace(state=encode_snapshot(found[partition].snapshot))
-            for partition, start in stored.open_starts(found).items()
+            partition: stored.partitions[partition]._replace(state=encode_snapshot(looked_up[partition].snapshot))
+            for partition, start in stored.open_starts(looked_up).items()
             if start == wanted[partition]
         }
         append(shard, stored, changes)
@@ -239,7 +239,7 @@ async def look_up_starts(
     }
     ends_ms = clock.monotonic_ms() + LEADER_WAIT_MS
     now = OpenStart(timestamp, NONE_ID, read_committed)
-    found = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
+    looked_up = await leaders.start_offsets(group_id, dict.fromkeys(partitions, now))
     # The start must be looked up. With offset 0, records that were deleted before the join would count as lost jobs.
     if reset == "earliest":
         later = dict.fromkeys(partitions, now)
@@ -247,15 +247,17 @@ async def look_up_starts(
         left = {
             partition: start
             for partition, start in later.items()
-            if partition not in found and leaders.leader_of(partition) is not None
+            if partition not in looked_up and leaders.leader_of(partition) is not None
         }
         if not left:
             break
         await asyncio.sleep(_PAUSE_MS / 1000)
-        found |= await leaders.start_offsets(group_id, left, left_ms)
+        looked_up |= await leaders.start_offsets(group_id, left, left_ms)
     states = {
-        partition: encode_snapshot(found[partition].snapshot) if partition in found else later[partition]
+        partition: encode_snapshot(looked_up[partition].snapshot) if partition in looked_up else later[partition]
         for partition in partitions
     }
-    fences = {partition: _fence_of(start, clock.wall_ms()) for partition, start in found.items() if start.end_offset}
+    fences = {
+        partition: _fence_of(start, clock.wall_ms()) for partition, start in looked_up.items() if start.end_offset
+    }
     return Starts(states, reset == "latest", fences)
