@@ -14,6 +14,7 @@ from random import Random
 from typing import Final
 
 from harness.virtual_loop import VirtualClock, VirtualLoop
+from klamm.broker.bucket.downloading import BROKER
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares.delivery_rules import DeliveryRules
 from klamm.broker.shares.stored_state import LEASE_MS
@@ -273,7 +274,7 @@ class ShareWorld(TransactionWorld):
             topic=topic, partition=number, offset=_EARLIEST, max_records=10_000, read_committed=read_committed
         )
         while True:
-            response = await self._leader(topic).forwarder.read(request, 1 << 20, 5_000)
+            response, _ = await self._leader(topic).forwarder.read_jobs(request, 1 << 20, 5_000, BROKER)
             records += response.records
             if response.next_offset >= response.end_offset:
                 return records

@@ -392,11 +392,10 @@ def test_a_fetch_that_waits_does_not_hold_what_it_has_read(monkeypatch: pytest.M
         read.append(ref(records))
         return records
 
-    monkeypatch.setattr(PartitionLog, "view", watched)
-
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster)
         await produce(cluster, 1, b"a")
+        monkeypatch.setattr(PartitionLog, "view", watched)
         request = broker_pb2.FetchRequest(max_wait_ms=60_000, min_bytes=200, max_bytes=1 << 20)
         request.partitions.add(topic="t", current_leader_epoch=-1, last_fetched_epoch=-1, partition_max_bytes=1 << 20)
         call: Any = Call()
