@@ -17,6 +17,7 @@ from ..node.settings.compared import (
     ACCESS,
     CHECKS_ACLS,
     DATA,
+    DEFAULT_ATTEMPTS,
     DENIES_WITHOUT_ACL,
     IDENTIFIES_NODES,
     PROTECTION,
@@ -142,7 +143,7 @@ def _unpublished(image: MetadataImage, files: Mapping[BrokerId, Mapping[str, str
 def _data(files: Mapping[BrokerId, Mapping[str, str]]) -> Iterator[_Finding]:
     for name in (*_OPTIONAL_LINES, *_names(files, DATA)):
         texts = {broker_id: file.get(name, _NOT_SET) for broker_id, file in files.items()}
-        if len(set(texts.values())) > 1:
+        if name != DEFAULT_ATTEMPTS and len(set(texts.values())) > 1:
             for broker_id, text in texts.items():
                 yield ProblemKind.RETENTION_DIFFERS, broker_id, f"{name.removeprefix(DATA)} is {text}"
 

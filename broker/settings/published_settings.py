@@ -17,6 +17,7 @@ from ...cluster.topic_config import CLUSTER_CONFIG_KEYS
 from ...node.settings.compared import (
     ACCESS,
     DATA,
+    DEFAULT_ATTEMPTS,
     IDENTIFIES_NODES,
     REQUIRES_LOGINS,
     REQUIRES_TLS,
@@ -77,7 +78,7 @@ def _deleting(config: BrokerConfig) -> dict[str, str]:
 
 def _data_entries(config: BrokerConfig) -> dict[str, str]:
     values = values_of(config)
-    names = ["log.cleaner.enable", "group.share.delivery.count.limit", "group.share.max.delivery.count.limit"]
+    names = ["log.cleaner.enable", DEFAULT_ATTEMPTS.removeprefix(DATA), "group.share.max.delivery.count.limit"]
     # The previous release leaves its default out, so the status would report a difference during an upgrade.
     if config.log_cleaner.tombstone_hold_ms != LogCleanerConfig().tombstone_hold_ms:
         names.append("log.cleaner.tombstone.hold.ms")

@@ -19,6 +19,12 @@ ACCESS: Final = "access:"
 PROTECTION: Final = "protection:"
 """Precedes a protection that a node has ("true") or lacks ("false"). A listener's name may follow after a colon."""
 
+DEFAULT_ATTEMPTS: Final = DATA + "group.share.delivery.count.limit"
+"""This entry is not compared, because a file that leaves the setting out can mean the same as one that has it.
+
+Brokers publish it only for the controllers of the previous release, which would report its absence as a difference.
+"""
+
 CHECKS_ACLS: Final = PROTECTION + "acls"
 DENIES_WITHOUT_ACL: Final = PROTECTION + "denial"
 REQUIRES_LOGINS: Final = PROTECTION + "logins"

@@ -38,6 +38,7 @@ from klamm.deploy.machine.layout import NodeSpec
 from klamm.deploy.machine.node_process import node_command
 
 ROOT = Path(__file__).parents[2]
+EXPECTED_NOTICES = {"upgrade_not_finalized"}
 COMBINED = (1, 2, 3) * 3
 """The nodes to exchange: there, back, and there again."""
 SEPARATE = (
@@ -77,6 +78,13 @@ def exchange(cluster: LocalCluster, node: int | str) -> None:
     cluster.stop_node(node, timeout_s=WAIT_S)
     cluster.start_node(node)
     cluster.wait_until(lambda: cluster.describe().healthy, timeout_s=WAIT_S, what="a healthy cluster")
+
+
+def check_notices(cluster: LocalCluster) -> None:
+    """An operator would act on any other notice, although nothing is wrong."""
+    with Admin(bootstrap_servers=cluster.bootstrap_servers) as admin:
+        notices = admin.describe_cluster().problems.notices
+    assert [notice for notice in notices if notice.kind not in EXPECTED_NOTICES] == []
 
 
 def check_both_commands(cluster: LocalCluster, before: Path, jobs: list[bytes], folder: Path) -> None:
@@ -145,6 +153,7 @@ def test_nodes_are_exchanged_one_by_one_and_back(before: Path, nodes: Sequence[i
                 exchange(cluster, node)
             print(f"node {node} is {'old' if node in versions.old else 'new'}", flush=True)
             load.wait_for_progress()
+            check_notices(cluster)
             if count in (len(nodes) - 1, len(nodes)):  # one node is old, and then none
                 check_both_commands(cluster, before, retries.jobs, tmp_path / f"backup-{count}")
         finalize(cluster)

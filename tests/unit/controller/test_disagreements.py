@@ -194,6 +194,10 @@ def test_other_settings_that_can_cost_data_are_named(lines: dict[str, str]) -> N
     assert Cluster({}, {}, lines).named(RETENTION, *lines) == [1, 2, 3]
 
 
+def test_a_file_that_names_the_default_attempts_does_not_differ_from_one_without_them() -> None:
+    assert Cluster({}, {}, {"group.share.delivery.count.limit": "20"}).named(RETENTION) == []
+
+
 @pytest.mark.parametrize(
     ("secure", "open_file"),
     [(ACLS, {}), (LOGINS, {}), (ACLS, {**ACLS, "allow.everyone.if.no.acl.found": "true"})],
