@@ -8,6 +8,7 @@ import typer
 
 from ..base.units import shown_value, size_text, timestamp_text
 from ..base.wording import count_of, id_list
+from ..client.admin.internal_topics import reason_not_to_delete
 from ..client.structs import (
     EARLIEST,
     LATEST,
@@ -351,6 +352,9 @@ def delete_topics(
         list[str] | None, typer.Argument(help="The topics to delete.", autocompletion=complete_topic)
     ] = None,
     all_topics: Annotated[bool, typer.Option("--all", help="Delete all topics, and the registry's schemas.")] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Delete even an internal topic, such as __consumer_offsets.")
+    ] = False,
     yes: Yes = False,
     bootstrap_servers: BootstrapServers = None,
 ) -> None:
@@ -366,14 +370,15 @@ def delete_topics(
             say("There are no topics.")
             return
         check_deletion("topic", names, admin.list_topics)
-        also = [
-            topic.name for topic in admin.describe_topics() if topic.main_topic in names and topic.name not in names
-        ]
+        topics = admin.describe_topics()
+        if not force and (reason := reason_not_to_delete(names, topics)):
+            raise KafkaError(f"{reason}, or add --force. Nothing was deleted")
+        also = [topic.name for topic in topics if topic.main_topic in names and topic.name not in names]
         what = f"topic{'s' if len(names + also) > 1 else ''} {', '.join(names + also)}"
         if also and (scheduled := admin.count_scheduled(names)):
             what += f" ({count_of(scheduled, 'scheduled record')})"
         confirm(f"Delete {what} with all records", bootstrap_servers, yes=yes)
-        admin.delete_topics(names + also)
+        admin.delete_topics(names + also, force=force)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
 
 

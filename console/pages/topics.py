@@ -16,6 +16,7 @@ from ...base.background import run_together
 from ...base.wording import time_span
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ...client.admin.compaction import reason_not_to_add_partitions
+from ...client.admin.internal_topics import reason_not_to_delete
 from ...client.structs import EARLIEST, LATEST, PartitionInfo, PartitionTiers, ProblemList, TopicInfo
 from ...operations.lag import GroupProgress, partition_lags, total_lag
 from ...operations.partitions import name_of
@@ -194,9 +195,12 @@ async def _delete(request: Request, form: FormData) -> str:
     if text_of(form, "confirmation") != name:
         raise ValueError("to delete the topic with all its records, type its name")
     admin = visit_of(request).admin()
-    names = {name, *(topic.name for topic in await admin.describe_topics() if topic.main_topic == name)}
+    topics = await admin.describe_topics()
+    if "force" not in form and (reason := reason_not_to_delete([name], topics)):
+        raise ValueError(f"{reason}, or tick the box to delete the topic anyway")
+    names = {name, *(topic.name for topic in topics if topic.main_topic == name)}
     with in_steps(len(names) > 1):
-        await admin.delete_topics(names)
+        await admin.delete_topics(names, force="force" in form)
     return f"The topic {name} was deleted."
 
 

@@ -7,11 +7,13 @@ import re
 from collections.abc import Awaitable, Callable, Iterator
 from html import unescape
 from typing import Any
+from uuid import UUID
 
 import httpx
 import pytest
 from harness.console_browser import browser
-from harness.waiting import WAIT_MS, WAIT_S
+from harness.klamm_command import run_klamm
+from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, AsyncProducer, Consumer, NewTopic, Producer, TopicPartition
 from klamm.console import search
 from klamm.console.pages import messages
@@ -20,7 +22,7 @@ from klamm.console.records.masks import Mask
 from klamm.console.records.settings import ConsoleSettings
 from klamm.console.visitors import Visitors
 from klamm.deploy.local import LocalCluster
-from klamm.proto.errors import ProducerFencedError
+from klamm.proto.errors import InvalidTopicError, ProducerFencedError
 
 HOSTILE = b'<script>alert(1)</script> "quoted" & more'
 type Test = Callable[[httpx.AsyncClient], Awaitable[None]]
@@ -267,6 +269,38 @@ async def test_topics_are_created_changed_and_deleted(cluster: LocalCluster) -> 
         assert "was deleted" in await post(client, page, f"{page}/delete", confirmation="letters", next="/topics")
 
     await visit(cluster, test)
+
+
+async def test_an_internal_topic_is_deleted_only_by_those_who_insist() -> None:
+    name = "__consumer_offsets"
+    with (
+        LocalCluster(1, 1, combined=True, spare=False, settings={"offsets.topic.num.partitions": 1}) as cluster,
+        Admin(bootstrap_servers=cluster.bootstrap_servers) as admin,
+    ):
+        admin.create_topics([NewTopic("orders", 1, 1)])
+        delete = ("topics", "delete", name, "--yes", "--bootstrap-servers", cluster.bootstrap_servers)
+
+        def commit() -> UUID:
+            admin.alter_consumer_group_offsets("billing", {("orders", 0): 0})
+            return admin.describe_topics([name])[0].topic_id
+
+        async def test(client: httpx.AsyncClient) -> None:
+            page = f"/topics/{name}"
+            form = {"confirmation": name, "next": "/topics"}
+            assert 'id="delete-anyway"' in (await client.get(page)).text
+            assert "tick the box" in await post(client, page, f"{page}/delete", **form)
+            assert admin.list_consumer_group_offsets("billing")
+            assert "was deleted" in await post(client, page, f"{page}/delete", **form, force="on")
+
+        first_id = commit()
+        with pytest.raises(InvalidTopicError, match="force=True"):
+            admin.delete_topics(iter(["orders", name]))
+        refused = run_klamm(*delete)
+        assert (refused.returncode, "--force" in refused.stderr) == (1, True)
+        assert admin.list_topics() == [name, "orders"]
+        await visit(cluster, test)
+        wait_for(lambda: commit() != first_id)
+        assert run_klamm(*delete, "--force").returncode == 0
 
 
 async def test_other_sites_can_do_nothing(cluster: LocalCluster) -> None:
