@@ -150,7 +150,7 @@ class JobRetention:
     async def finished_in_replica(self, key: TopicIdPartition) -> int:
         """See `FinishedBelow`. Each replica compacts by itself, so followers ask too."""
         partition = self._partitions.by_id(key)
-        if partition is None:
+        if partition is None or partition.config.klamm_copy_of:  # the queues of a copy may not be there yet
             return 0
         history = partition.leader_epoch, partition.log.truncations
         end = partition.high_watermark

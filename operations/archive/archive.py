@@ -207,10 +207,10 @@ class Archive:
             start = min([start, *(int(path.stem) for path in files.files())])
         return range(start, end)
 
-    def scheduled_runs(self, ladder: ArchivedTopic) -> Iterator[Run]:
-        """Yields the delayed records and the retries that were waiting."""
+    def scheduled_runs(self, ladder: ArchivedTopic, queues: Collection[str]) -> Iterator[Run]:
+        """Yields the delayed records and the retries that were waiting for a topic with these queues."""
         for run in self.partition_of(ladder, 0).runs(0):
-            yield from runs_by_headers(run.records) if ladder.has_unmarked_retries else [run]
+            yield from runs_by_headers(run.records, queues) if ladder.has_unmarked_retries else [run]
 
     def drop_files(self, topic: ArchivedTopic, below: int, save: Callable[[ArchivedTopic], None]) -> None:
         """Deletes the files of a ladder that begin below this offset, after `save` has taken them off the manifest."""

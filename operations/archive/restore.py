@@ -142,7 +142,8 @@ async def restore(
             await restore_cluster_settings(admin, manifest, restored)
         # A copy has no retention. A topic of jobs stays one until its queues are back to hold their jobs.
         marked = {topic.name for topic in chosen if topic.settings.get(KEEPS_JOBS) == "true"}
-        with_jobs = sorted(missing & (marked | unmarked))
+        read_by_queues = {row[0] for rows in manifest.share_groups.values() for row in rows}
+        with_jobs = sorted(missing & (marked | read_by_queues))
         for topic in await _with_lifetime(admin, chosen, on_progress):
             count = 0
             factor = min(topic.replication_factor, brokers)
@@ -177,7 +178,8 @@ async def restore(
         positions += await restore_consumer_groups(admin, manifest, logs, missing, restored)
         restored.moved = describe_moves(positions, saved_topics)
         for name, ladder in ladders.items():  # after the groups, because due records arrive at once
-            count = await parts[name].send_delayed(archive.scheduled_runs(ladder), settings)
+            runs = archive.scheduled_runs(ladder, manifest.groups_that_read([name]))
+            count = await parts[name].send_delayed(runs, settings)
             restored.records += count
             on_progress(f"{name}: {count} scheduled records")
         if with_permissions or (is_elsewhere and not topics):  # last, because they would slow the restore down
