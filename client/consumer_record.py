@@ -1,7 +1,7 @@
 """The record that consumers return. Pure."""
 
 from collections.abc import Iterator
-from typing import Any, ClassVar, Final, Generic, TypeVar, override  # noqa: TID251, override
+from typing import Any, ClassVar, Final, Generic, TypeVar, override  # noqa: TID251
 
 # The value comes first, so that `ConsumerRecord[Order]` is enough where the key has no type.
 V_co = TypeVar("V_co", default=Any, covariant=True)

@@ -148,7 +148,9 @@ class Postponer:
                     )
                 body = None
                 if not isinstance(job := read.records[offset], str):
-                    origin = origin_of(job, core.retry_fence.generation, is_retry=offset in read.retry_offsets)
+                    origin = None  # with a wrong generation, the copy could later pass for an outdated one
+                    if core.retry_fence is not None:
+                        origin = origin_of(job, core.retry_fence.generation, is_retry=offset in read.retry_offsets)
                     body = retry_body(job, self._group_id, attempts, due_ms, origin)
                 if ladder is None or body is None or len(body) + _FRAME_BYTES > bytes_max:
                     errors[offset] = ErrorCode.INVALID_RECORD

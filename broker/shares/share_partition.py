@@ -72,8 +72,8 @@ _ARCHIVING: Final = RecordState.ARCHIVING
 class SharePartition:
     """Tracks the delivery of one partition's records to one share group. Times are monotonic milliseconds."""
 
-    def __init__(self, snapshot: Snapshot, rules: DeliveryRules, retry_fence: RetryFence = NO_FENCE) -> None:
-        self.retry_fence: Final = retry_fence
+    def __init__(self, snapshot: Snapshot, rules: DeliveryRules, retry_fence: RetryFence | None = NO_FENCE) -> None:
+        self.retry_fence: Final = retry_fence  # None if the coordinator has not said whether there is one
         self.sequence = 0  # counts the changes that must be stored
         self.stored_sequence = 0
         self.next_deadline_ms: int | None = None  # no lock or pause ends before this; None if none is running

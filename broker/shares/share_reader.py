@@ -26,7 +26,8 @@ from ..log.reading.deferred_reads import DeferredReads, ReadDeferred
 from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch, end_of
 from .batch_excerpt import BatchExcerpts
 from .delivery import AcquiredRange, LogSlice
-from .retry_fence import RetryFence
+from .originals import Originals
+from .retry_fence import NO_FENCE, RetryFence
 from .share_partition import SharePartition
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def with_copies(core: SharePartition, read: Read, group_id: str, partition: Part
     """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
     for header, batch in read.batches:
         if header.has_retries:
-            attempts = partial(_attempts_in, batch, header, group_id, core.retry_fence, partition)
+            attempts = partial(_attempts_in, batch, header, group_id, core.retry_fence or NO_FENCE, partition)
             if not core.adopt(header.base_offset, header.last_offset, attempts):
                 earlier = [offsets for offsets in read.offsets.batches if offsets[0] < header.base_offset]
                 return LogSlice(read.offsets.start_offset, header.base_offset, earlier)
@@ -73,13 +74,9 @@ def _attempts_in(
     batch: Buffer, header: RecordBatchHeader, group_id: str, fence: RetryFence, partition: Partition
 ) -> list[tuple[int, int | None]]:
     """Returns the offset of each copy with its attempts, or with None if it is outdated or for another group."""
-    finished = fence.finished_in(header)
-    number = partition.topic_id_partition.partition
-    log_start_offset = partition.start_offset
-    return [
-        (offset, None if offset in finished or fence.repeats(origin, number, log_start_offset) else attempts)
-        for offset, attempts, origin in copies_in(batch, header, group_id)
-    ]
+    copies = copies_in(batch, header, group_id)
+    outdated = fence.outdated(header, copies, partition.topic_id_partition.partition, Originals(partition).has)
+    return [(offset, None if offset in outdated else attempts) for offset, attempts, _ in copies]
 
 
 class ShareReader:

@@ -17,6 +17,7 @@ from klamm.broker.security.authorizer import Authorizer
 from klamm.broker.security.client_quotas import ClientQuotas
 from klamm.broker.shares.context import ShareContext
 from klamm.broker.shares.partition_manager import SharePartitionManager
+from klamm.broker.shares.retry_fence import NO_FENCE, encode_fence
 from klamm.broker.shares.share_member import ShareMember
 from klamm.broker.shares.state_updates import updated
 from klamm.broker.shares.stored_state import LoadedState, Snapshot, StateWrite
@@ -40,6 +41,7 @@ class MemoryStore:
     def __init__(self) -> None:
         self.snapshots: dict[TopicIdPartition, Snapshot] = {}
         self.epochs: dict[TopicIdPartition, int] = {}
+        self.retry_fence = encode_fence(NO_FENCE)
         self.calls: list[str] = []
         self.error = ErrorCode.NONE  # of every call
         self.may_write = asyncio.Event()
@@ -56,7 +58,7 @@ class MemoryStore:
         if self.error:
             return self.error
         self.epochs[partition] = self.epochs.get(partition, 0) + 1
-        return LoadedState(self.epochs[partition], self.snapshots.get(partition, Snapshot(0)))
+        return LoadedState(self.epochs[partition], self.snapshots.get(partition, Snapshot(0)), self.retry_fence)
 
     async def write(self, group_id: str, writes: Sequence[StateWrite]) -> list[ErrorCode]:
         self.calls.append("write")

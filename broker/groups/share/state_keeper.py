@@ -15,15 +15,15 @@ from ....proto.identifiers import NONE_ID, TopicIdPartition
 from ....proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
 from ...coordination.metadata_refresh import MetadataRefresh
 from ...replication.partition_request import EARLIEST_TIMESTAMP, LATEST_TIMESTAMP
-from ...shares.retry_fence import NO_FENCE, encode_fence
+from ...shares.retry_fence import NO_FENCE, RetryFence, encode_fence
 from ...shares.snapshot_codec import encode_snapshot
 from ...shares.state_requests import partition_of
-from ...shares.stored_state import EncodedWrite, Snapshot
+from ...shares.stored_state import EncodedWrite
 from ..group import Group
 from ..modern.topics_view import TopicMetadata
 from ..shard import GroupShard
 from .group import ShareGroup
-from .partition_leaders import LEADER_WAIT_MS, PartitionLeaders, Start
+from .partition_leaders import LEADER_WAIT_MS, PartitionLeaders
 from .state_appends import append, commit
 from .stored_partitions import NO_STARTS, Starts, StoredPartitions
 from .stored_records import OpenStart
@@ -149,7 +149,9 @@ class StateKeeper:
         if error := await commit(shard, group.stored, {partition: loaded}):
             return SharePartitionResponse(error_code=error)
         return SharePartitionResponse(
-            state_epoch=loaded.state_epoch, snapshot=loaded.state, retry_fence=loaded.retry_fence
+            state_epoch=loaded.state_epoch,
+            snapshot=loaded.state,
+            retry_fence=loaded.retry_fence or encode_fence(NO_FENCE),
         )
 
     async def write(self, group_id: str, writes: Sequence[EncodedWrite]) -> list[ErrorCode]:
@@ -192,12 +194,6 @@ async def confirmed(shard: GroupShard, stored: StoredPartitions) -> ErrorCode:
     return await commit(shard, stored, {}) or (
         ErrorCode.NONE if await shard.log.still_leads() else ErrorCode.NOT_COORDINATOR
     )
-
-
-def _fence_of(start: Start, wall_ms: int) -> bytes:
-    """Returns the fence of a group that begins. Any retries with its name are those of a queue that was deleted."""
-    finished = start.snapshot._replace(start_offset=start.end_offset)
-    return encode_fence(NO_FENCE.moved(finished, Snapshot(0), wall_ms))
 
 
 def _existing(shard: GroupShard, names: Collection[str]) -> list[TopicMetadata]:
@@ -258,6 +254,8 @@ async def look_up_starts(
         for partition in partitions
     }
     fences = {
-        partition: _fence_of(start, clock.wall_ms()) for partition, start in looked_up.items() if start.end_offset
+        partition: encode_fence(RetryFence.of_setup(snapshot, end_offset, clock.wall_ms()))
+        for partition, (snapshot, end_offset) in looked_up.items()
+        if end_offset
     }
     return Starts(states, reset == "latest", fences)

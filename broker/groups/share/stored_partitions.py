@@ -21,7 +21,7 @@ from ....proto.kafka_types import WireError
 from ...coordination.effects import StateRecord
 from ...coordination.keys import id_in_key
 from ...coordination.replay import LogRecord
-from ...shares.retry_fence import decode_fence, encode_fence
+from ...shares.retry_fence import NO_FENCE, decode_fence, encode_fence
 from ...shares.snapshot_codec import decode_snapshot, encode_snapshot, used_by
 from ...shares.stored_state import EncodedWrite, Snapshot
 from ..modern.topics_view import TopicMetadata
@@ -218,7 +218,8 @@ class StoredPartitions:
         stored = stored or StoredPartition(FROM_FIRST_RECORD, topic.partition_count)
         state = stored.current_state()
         before = decode_snapshot(state) if isinstance(state, bytes) else Snapshot(0)
-        retry_fence = encode_fence(decode_fence(stored.retry_fence).moved(before, snapshot, wall_ms))
+        earlier = decode_fence(stored.retry_fence) or NO_FENCE
+        retry_fence = encode_fence(earlier.moved(before, snapshot, wall_ms))
         return StoredPartition(
             encode_snapshot(snapshot), stored.partition_count, stored.leader_epoch, retry_fence=retry_fence
         )

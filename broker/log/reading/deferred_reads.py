@@ -77,11 +77,6 @@ class DeferredReads:
         self._loop_bytes_left = LOOP_BYTES_MAX
         self._is_disabled = False
 
-    @property
-    def follows_thread(self) -> bool:
-        """True if a thread has worked for this pass."""
-        return self._ranges is not None
-
     def disable(self) -> None:
         """Lets all further passes read on the event loop."""
         self._is_disabled = True

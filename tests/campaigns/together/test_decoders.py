@@ -29,6 +29,7 @@ READER_OF = {
     "broker/peers/leader.py": "gateway",
     "broker/replication/fetch.py": "fetch",
     "broker/replication/gaps.py": "fetch",
+    "broker/shares/originals.py": "queues",
     "broker/shares/share_reader.py": "queues",
     "client/consume/positions.py": "running_consumer",
     "client/view/source.py": "running_view",

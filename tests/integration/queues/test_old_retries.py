@@ -1,16 +1,22 @@
 """A retry is only for its queue, and a queue whose start was set runs each job once."""
 
+import asyncio
+import re
+
 import grpc
 import pytest
 from harness.waiting import WAIT_MS, WAIT_S, wait_for
 from klamm.client import Admin, ConfigResource, Consumer, NewTopic, Producer, ShareConsumer, TopicPartition, read
 from klamm.client.arguments import WITH_RETRIES
 from klamm.deploy.local import LocalCluster
+from klamm.operations.archive.backup import back_up
+from klamm.operations.archive.restore import restore
 from klamm.proto.records_pb2 import ReadRequest
 from klamm.proto.records_pb2_grpc import RecordsStub
 from klamm.testing import Kit
 
 DAY_S = 86_400
+COMPACTED = {"cleanup.policy": "compact", "max.compaction.lag.ms": "3600000"}
 
 
 @pytest.fixture(scope="module")
@@ -142,8 +148,7 @@ def test_compaction_keeps_the_key_of_a_retry_and_the_retry_while_its_queue_needs
 
     queue.add(b"keyless", "waiting", key=None)
     queue.add(b"job", "due")
-    compacted = {"cleanup.policy": "compact", "max.compaction.lag.ms": "3600000"}
-    queue.admin.alter_configs([ConfigResource("topic", "jobs", compacted)])
+    queue.admin.alter_configs([ConfigResource("topic", "jobs", COMPACTED)])
     compact_with(b"first")
     wait_for(lambda: queue.admin.count_scheduled(["jobs"]) == 0)
     compact_with(b"second")
@@ -155,3 +160,55 @@ def test_compaction_keeps_the_key_of_a_retry_and_the_retry_while_its_queue_needs
         queue.admin.delete_share_groups(["workers"])
     compact_with(b"third")
     assert queue.stored() == [b"job", b"third"]
+
+
+@pytest.mark.rules("D6")
+def test_a_reset_beyond_the_end_that_is_corrected_hides_no_later_retry(queue):
+    queue.reset(1000)
+    queue.reset(0)
+    queue.add(b"job", "due")
+    assert queue.run_all() == [b"job"]
+
+
+@pytest.mark.rules("D6")
+def test_a_retry_that_a_reset_has_only_skipped_runs_when_the_reset_is_undone(queue):
+    retry_offset = queue.add(b"job", "due") + 2
+    queue.reset(retry_offset + 1)
+    queue.reset(retry_offset)
+    assert queue.run_all() == [b"job"]
+
+
+@pytest.mark.rules("D6")
+def test_a_saved_state_keeps_its_retries_although_the_queue_was_set_up_again_before(queue):
+    queue.add(b"job", "due")
+    saved = queue.admin.list_share_group_snapshots("workers")
+    queue.admin.delete_share_groups(["workers"])
+    queue.set_up()
+    queue.admin.alter_share_group_offsets("workers", saved)
+    assert queue.run_all() == [b"job"]
+
+
+@pytest.mark.rules("D6")
+@pytest.mark.parametrize("key", [None, b"a"], ids=["the original is gone", "the original stays"])
+def test_a_job_runs_once_after_a_compaction_and_a_reset(queue, key):
+    queue.add(b"job", "due", key=key)
+    queue.admin.alter_configs([ConfigResource("topic", "jobs", COMPACTED)])
+    queue.kit.time.advance(hours=2)
+    assert len(queue.stored()) == (1 if key is None else 2)
+    queue.reset(0)
+    assert queue.run_all() == [b"job"]
+
+
+@pytest.mark.rules("53", "D6")
+@pytest.mark.parametrize("meanwhile", ["compaction", "setup"])
+def test_a_retry_survives_the_time_in_which_its_topic_is_restored_but_its_queue_is_not(queue, meanwhile, tmp_path):
+    def on_progress(line):
+        if re.fullmatch(r"jobs: \d+ records", line):
+            queue.set_up() if meanwhile == "setup" else queue.kit.time.advance(hours=2)
+
+    queue.add(b"job", "due")
+    queue.admin.alter_configs([ConfigResource("topic", "jobs", COMPACTED)])
+    assert not asyncio.run(back_up(tmp_path, **queue.servers)).skipped
+    queue.kit.reset()
+    asyncio.run(restore(tmp_path, on_progress=on_progress, **queue.servers))
+    assert queue.run_all() == [b"job"]

@@ -85,6 +85,18 @@ async def test_only_true_copies_are_skipped_or_counted(leader: ShareLeader) -> N
         assert sorted(await take(member) + await take(member)) == [(1, 1, 2), (2, 5, 1), (6, 6, 5)]
 
 
+@pytest.mark.rules("D6")
+@with_share_leader()
+async def test_a_copy_names_no_origin_if_the_coordinator_knows_no_fences(leader: ShareLeader) -> None:
+    leader.store.retry_fence = b""
+    async with ladder_of(leader) as ladder:
+        await append(leader, body_of(0, b"a", b"job", []))
+        await take(member := leader.member("a"))
+        assert not await release(leader, member, 0, 0, HOUR_MS)
+        await come_back(ladder, 2)
+        assert "__delay.origin" not in dict(ladder.records("t", 0)[-1].headers)
+
+
 @with_share_leader()
 async def test_copies_do_not_pass_the_limit_of_unfinished_records(leader: ShareLeader) -> None:
     for _ in range(4):
