@@ -355,8 +355,8 @@ def console(world, topic):
     agree("console", topic, sorted(_rows_of_lines(of_one_key)), [row for row in topic.rows() if row.key == b"ann"])
 
 
-def _rows_of_table(table):
-    rows = (Row(row["_partition"], row["_offset"], row["_key"], row["_value"]) for row in table.to_pylist())
+def _rows_of_table(table, partition_column="_partition"):
+    rows = (Row(row[partition_column], row["_offset"], row["_key"], row["_value"]) for row in table.to_pylist())
     return sorted(rows, key=lambda row: row[:2])
 
 
@@ -399,7 +399,7 @@ def _sunk(world, topic, *, upsert):
     admin = world.site.admin  # the model knows of only one group that holds tombstones
     admin.delete_consumer_groups([name for name in group_ids(admin) if name.startswith("klamm-sink-")])
     table = open_catalog(world.tables[topic, upsert]).load_table(f"default.{topic.name}").scan().to_arrow()
-    return _rows_of_table(table) if table.num_rows else []
+    return _rows_of_table(table, "_topic_partition") if table.num_rows else []
 
 
 @reader(is_slow=True)

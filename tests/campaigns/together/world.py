@@ -14,7 +14,7 @@ from .model import Topic, expect
 from .site import HOUR_MS, RefusedError, Site, id_of, row_of
 
 GROUP = "readers"
-TINY_SEGMENT_BYTES = 300
+TINY_SEGMENT_BYTES = 500
 _POLL_MS = 20
 _TOPIC_SETTINGS = {
     "max.compaction.lag.ms": str(HOUR_MS),

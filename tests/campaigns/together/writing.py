@@ -34,7 +34,7 @@ def encode_with_schema(site, topic, records, version):
     """Registers this version of an Avro schema, and gives the records values in the registry's format."""
     added = [{"name": f"since_{number}", "type": "boolean", "default": False} for number in range(2, version + 1)]
     schema = {"type": "record", "name": "Event", "fields": [{"name": "n", "type": "double"}, *added]}
-    registry = RegistryClient(RegistrySettings(site.registry_url()))
+    registry = RegistryClient(RegistrySettings(url=site.registry_url()))
     path = f"/subjects/{topic.name}-value/versions"
     schema_id = registry.request("POST", path, {"schema": json.dumps(schema)})["id"]
     for record in records:
