@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import confluent_kafka
 import kafka
+from contract.go_clients import read_offsets
 from harness.kafka_client import KafkaClient, part
 from harness.waiting import WAIT_MS, WAIT_S
 from klamm.client import Consumer, TableView
@@ -289,6 +290,28 @@ async def _fetch_headers(site, name, partition, offset):
     return [header for _, header in batches(result.records or b"")]
 
 
+def _read_with_go(library, world, topic):
+    """Returns pairs of a partition and an offset, and those that it should return. The program waits for the last."""
+    wanted = [row[:2] for row in topic.rows()]
+    places = []
+    for partition, last in dict(wanted).items():
+        offsets = read_offsets(library, world.site.kafka_servers, topic.name, partition, last)
+        places += [(partition, offset) for offset in offsets]
+    return places, wanted
+
+
+@reader(is_slow=True)
+def franz_go(world, topic):
+    agree("franz_go", topic, *_read_with_go("franz-go", world, topic))
+
+
+@reader(is_slow=True)
+def kafka_go(world, topic):
+    """It knows no transactions, so it also returns their markers and aborted records. `fetch` looks at those."""
+    places, wanted = _read_with_go("kafka-go", world, topic)
+    agree("kafka_go", topic, [place for place in places if place in wanted], wanted)
+
+
 # --- the command, the console and tables -------------------------------------------------------------------------
 
 
@@ -320,7 +343,7 @@ def command_latest(world, topic):
         agree("command_latest", topic, sorted(rows), latest_rows(topic.rows()))
 
 
-@reader(is_always_asked=True)
+@reader()
 def schemas(world, topic):
     """Each value decodes with the schema that it was written with."""
     if wanted := {record.row[:2]: decoded_value(record) for record in topic.present() if record.schema_version}:
@@ -421,7 +444,7 @@ def upsert_sink(world, topic):
         agree("upsert_sink", topic, [row for row in rows if row in needed], needed)
 
 
-@reader(is_always_asked=True)
+@reader()
 def standby(world, topic):
     """It compacts by itself, so it need not have the same old values as the primary."""
     if world.standby is not None:

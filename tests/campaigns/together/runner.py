@@ -11,13 +11,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from klamm.proto.errors import OffsetOutOfRangeError
+
 from .model import DisagreementError, expect
 from .readers import READERS
 from .step_lists import text_of
 from .steps import STEPS, NotApplicableError
 from .world import World, wait_until
 
-_SAMPLE_SIZE = 3
 _LOSSES = ("jobs_deleted", "deleted before")
 
 
@@ -107,10 +108,16 @@ def _apply(world, name, arguments, result):
 
 def _chosen(readers, arguments):
     if arguments and isinstance(arguments[0], int):
-        always = [name for name in readers if READERS[name].is_always_asked]
-        others = [name for name in readers if name not in always]
-        return always + random.Random(arguments[0]).sample(others, _SAMPLE_SIZE)
+        chance = random.Random(arguments[0])
+        return [name for name in readers if chance.random() < _share_of(READERS[name])]
     return arguments or readers
+
+
+def _share_of(reader):
+    """Returns the share of the sampling checks that ask this reader."""
+    if reader.is_always_asked:
+        return 1
+    return 0.06 if reader.is_slow else 0.25
 
 
 def _check(world, readers, result):
@@ -125,12 +132,12 @@ def _check(world, readers, result):
 
 
 def _ask(world, topic, reader):
-    """The brokers also compact on their own. So a reader is asked again if, and only if, the topic has changed."""
+    """The brokers also delete on their own. So a reader is asked again if, and only if, the topic has changed."""
     while True:
         contents = topic.rows(), dict(topic.starts)
         try:
             return reader.function(world, topic)
-        except DisagreementError:
+        except DisagreementError, OffsetOutOfRangeError:
             world.observe(topic)
             if contents == (topic.rows(), dict(topic.starts)):
                 raise

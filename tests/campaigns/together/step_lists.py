@@ -55,6 +55,6 @@ def draw(seed, count):
     for name in chance.choices(names, [STEPS[name].weight for name in names], k=count):
         choices = STEPS[name].choices.values()
         steps.append((name, *(choice(chance) if callable(choice) else chance.choice(choice) for choice in choices)))
-        if chance.random() < (0.5 if name in _NEW_CLUSTERS else 0.12):
+        if chance.random() < (0.5 if name in _NEW_CLUSTERS else 0.08):
             steps.append(("check", chance.randrange(1000)))
-    return opening, steps
+    return opening, [*steps, ("check", chance.randrange(1000))]

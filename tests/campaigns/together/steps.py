@@ -71,7 +71,7 @@ def _verdicts(chance):
 # --- records -----------------------------------------------------------------------------------------------------
 
 
-@step(14, keeps_transaction=True, topic=_TOPICS, letters=_letters, client=_CLIENTS, outcome=_OUTCOMES)
+@step(30, keeps_transaction=True, topic=_TOPICS, letters=_letters, client=_CLIENTS, outcome=_OUTCOMES)
 def write(world, topic, letters, client="sdk", outcome="plain"):
     """Writes a record for each of the letters, which `new_records` explains."""
     records = new_records(world, topic, letters)
@@ -88,7 +88,7 @@ def write_with_schema(world, topic, letters, version):
     topic.store(records)
 
 
-@step(2, topic=_TOPICS, letters=_letters, outcome=("commit", "abort"))
+@step(4, topic=_TOPICS, letters=_letters, outcome=("commit", "abort"))
 def begin(world, topic, letters, outcome):
     """Opens a transaction, which lasts until a step or a check cannot keep it."""
     records = new_records(world, topic, letters)
@@ -96,7 +96,7 @@ def begin(world, topic, letters, outcome):
     world.transaction = OpenTransaction(topic, producer, records, outcome == "commit")
 
 
-@step(3, topic=_TOPICS, letters=_letters, outcome=_OUTCOMES)
+@step(6, topic=_TOPICS, letters=_letters, outcome=_OUTCOMES)
 def delay(world, topic, letters, outcome="plain"):
     """Sends records that are due in weeks. One that arrives after a tombstone is its key's newest value."""
     require(topic.has_delays or not topic.is_compacted)
@@ -111,7 +111,7 @@ def delay(world, topic, letters, outcome="plain"):
         topic.delayed += records
 
 
-@step(1, topic=_TOPICS)
+@step(2, topic=_TOPICS)
 def delete_ladder(world, topic):
     require(topic.has_delays)
     world.site.admin.delete_topics([f"{topic.name}.delayed", f"{topic.name}.ladder"])
@@ -131,7 +131,7 @@ def _existing_queue(topic, number):
     return topic.queues[_queue_name(topic, number)]
 
 
-@step(10, topic=_TOPICS, number=_QUEUES, verdicts=_verdicts)
+@step(16, topic=_TOPICS, number=_QUEUES, verdicts=_verdicts)
 def work(world, topic, number, verdicts):
     """Sets a queue up, and takes all its jobs. A worker accepts (a), puts off (p), fails (f) or rejects (r) the first
     ones, and gives back (g) the others.
@@ -172,7 +172,7 @@ def _judge(world, topic, queue, job, owed, verdict):
     return job.release(delay=_PAUSE_HOURS * 3600 if verdict == "p" else None)
 
 
-@step(3, topic=_TOPICS, number=_QUEUES)
+@step(6, topic=_TOPICS, number=_QUEUES)
 def send_back(world, topic, number):
     """Sends the dead letters back. One that arrives after a tombstone is its key's newest value."""
     queue = _existing_queue(topic, number)
@@ -193,7 +193,7 @@ def send_back(world, topic, number):
     topic.arriving = []
 
 
-@step(2, topic=_TOPICS, number=_QUEUES, to=("earliest", "earliest", "latest"))
+@step(5, topic=_TOPICS, number=_QUEUES, to=("earliest", "earliest", "latest"))
 def reset_queue(world, topic, number, to):
     queue = _existing_queue(topic, number)
     world.observe(topic)
@@ -205,7 +205,7 @@ def reset_queue(world, topic, number, to):
         queue.skip_all(world.now)
 
 
-@step(1, topic=_TOPICS, number=_QUEUES)
+@step(2, topic=_TOPICS, number=_QUEUES)
 def delete_queue(world, topic, number):
     queue = _existing_queue(topic, number)
     world.site.klamm("queues", "delete", queue.name, "--yes")
@@ -217,7 +217,7 @@ def delete_queue(world, topic, number):
 # --- the consumer group ------------------------------------------------------------------------------------------
 
 
-@step(6, topic=_TOPICS, count=(1, 2, 3, 1000), client=_CLIENTS)
+@step(10, topic=_TOPICS, count=(1, 2, 3, 1000), client=_CLIENTS)
 def consume(world, topic, count=1000, client="sdk"):
     """The group reads and commits at most this many records."""
     world.observe(topic)
@@ -270,7 +270,7 @@ def _learn_commits(world, topic):
             topic.group.offsets[name.partition] = committed.offset
 
 
-@step(2, topic=_TOPICS, to=("earliest", "latest"))
+@step(4, topic=_TOPICS, to=("earliest", "latest"))
 def reset_group(world, topic, to):
     world.site.klamm("groups", "reset-offsets", GROUP, "--topic", topic.name, f"--to-{to}", "--execute")
     topic.group.commit(world.site.starts(topic) if to == "earliest" else world.site.ends(topic), world.now)
@@ -279,7 +279,7 @@ def reset_group(world, topic, to):
 # --- topics and time ---------------------------------------------------------------------------------------------
 
 
-@step(1, name=_TOPICS, partition_count=(1, 2), policy=("delete", "delete", "compact"))
+@step(2, name=_TOPICS, partition_count=(1, 2), policy=("delete", "delete", "compact"))
 def create(world, name, partition_count, policy, segment_bytes=TINY_SEGMENT_BYTES):
     """Creates a topic, after deleting the one that has its name."""
     if name in world.topics:
@@ -293,7 +293,7 @@ def _alter(world, topic, settings):
     world.site.klamm("topics", "alter", topic.name, "--yes", *options)
 
 
-@step(4, keeps_transaction=True, topic=_TOPICS, policy=("compact", "compact", "compact,delete", "delete"))
+@step(10, keeps_transaction=True, topic=_TOPICS, policy=("compact", "compact", "compact,delete", "delete"))
 def set_policy(world, topic, policy):
     """A tiered topic refuses compaction, and a compacted one a delayed record without a key."""
     require(policy == "delete" or not (topic.is_tiered or any(record.key is None for record in topic.delayed)))
@@ -301,13 +301,13 @@ def set_policy(world, topic, policy):
     topic.policy = policy
 
 
-@step(2, keeps_transaction=True, topic=_TOPICS, switch=("on", "off"))
+@step(5, keeps_transaction=True, topic=_TOPICS, switch=("on", "off"))
 def set_retention(world, topic, switch):
     _alter(world, topic, {"retention.ms": HOUR_MS if switch == "on" else -1})
     topic.has_retention = switch == "on"
 
 
-@step(3, topic=_TOPICS)
+@step(6, topic=_TOPICS)
 def tier(world, topic):
     """Moves all records to the bucket."""
     require(not topic.is_compacted)
@@ -315,7 +315,7 @@ def tier(world, topic):
     topic.is_tiered = True
 
 
-@step(1, topic=_TOPICS)
+@step(2, topic=_TOPICS)
 def end_tiering(world, topic):
     """Gives up the records that only the bucket has."""
     require(topic.is_tiered)
@@ -325,7 +325,7 @@ def end_tiering(world, topic):
     topic.give_up(world.site.starts(topic))
 
 
-@step(3, keeps_transaction=True, topic=_TOPICS, percent=(30, 60, 100))
+@step(6, keeps_transaction=True, topic=_TOPICS, percent=(30, 60, 100))
 def trim(world, topic, percent):
     require("delete" in topic.policy)
     starts = world.site.starts(topic)
@@ -335,14 +335,14 @@ def trim(world, topic, percent):
         topic.give_up({partition: offset})
 
 
-@step(1, keeps_transaction=True, topic=_TOPICS)
+@step(2, keeps_transaction=True, topic=_TOPICS)
 def add_partition(world, topic):
     require(topic.partition_count < 3 and not topic.is_compacted)
     topic.partition_count += 1
     world.site.admin.create_partitions({topic.name: topic.partition_count})
 
 
-@step(9, keeps_transaction=True, duration=("hours", "hours", "hours", "weeks", "month"))
+@step(18, keeps_transaction=True, duration=("hours", "hours", "hours", "weeks", "month"))
 def advance(world, duration):
     """Hours let compaction and retention run. Weeks also end delays and pauses, and a month the holds on tombstones."""
     world.end_transaction(is_lost=True)  # it times out
@@ -385,7 +385,7 @@ def restart(world, how, number=1):
     world.site.kit.heal(timeout_s=WAIT_S)
 
 
-@step(3, keeps_transaction=True, topic=_TOPICS)
+@step(6, keeps_transaction=True, topic=_TOPICS)
 def move_leaders(world, topic):
     require(world.site.node_count > 1)
     for partition in range(topic.partition_count):
@@ -428,7 +428,7 @@ def fill_disk(world):
 # --- backups and copies ------------------------------------------------------------------------------------------
 
 
-@step(3, keeps_transaction=True)
+@step(4, keeps_transaction=True)
 def back_up(world):
     """Adds to the backup in a directory. That fails, as it should, if records were deleted before it had them."""
     try:
@@ -449,7 +449,7 @@ def restore(world):
     world.site.klamm("restore", folder, "--allow-expiry")
 
 
-@step(1, topic=_TOPICS)
+@step(2, topic=_TOPICS)
 def restore_topic(world, topic):
     """Backs up, deletes the topic, and restores it into the same cluster."""
     world.observe(topic)
@@ -471,13 +471,13 @@ def restore_from_bucket(world):
     world.continue_on(world.site)
 
 
-@step(2, keeps_transaction=True)
+@step(1, keeps_transaction=True)
 def copy(world):
     """Brings the standby up to date, after starting one if there is none."""
     world.copy_to_standby()
 
 
-@step(2, how=("planned", "forced"))
+@step(1, how=("planned", "forced"))
 def promote(world, how):
     """Migrates to the standby. Before a forced promotion, the primary is lost."""
     world.copy_to_standby()

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from harness.waiting import WAIT_S
 from klamm.client import NewTopic, ShareConsumer
 from klamm.deploy.machine.polling import poll
+from klamm.proto.errors import OffsetOutOfRangeError
 
 from .model import Topic, expect
 from .site import HOUR_MS, RefusedError, Site, id_of, row_of
@@ -89,7 +90,12 @@ class World:
 
         def is_complete():
             starts.update(self.site.starts(topic))
-            records = self.site.read(topic.name)
+            try:
+                records = self.site.read(topic.name)
+            except OffsetOutOfRangeError:
+                if starts == self.site.starts(topic):
+                    raise
+                return False  # the retention has just run
             rows[:] = map(row_of, records)
             topic.place_arrivals([(id_of(record), row_of(record)) for record in records])
             return all(record.is_optional for record in topic.arriving) and starts == self.site.starts(topic)
