@@ -1,4 +1,4 @@
-"""Finds out whether a partition still has the originals of retries, for `retry_fence.py`."""
+"""Finds out whether a queue gets the originals of retries, for `retry_fence.py`."""
 
 from typing import TYPE_CHECKING, Final
 
@@ -18,15 +18,19 @@ _BYTES_MAX: Final = 1 << 20
 class Originals:
     """Answers for one batch of retries. It reads only a log that compaction has changed."""
 
-    def __init__(self, partition: Partition) -> None:
+    def __init__(self, partition: Partition, finished_below: int) -> None:
+        """`finished_below` is the queue's start offset, or 0 if records were deleted before it had finished them."""
         self._partition = partition
+        self._finished_below = finished_below
         self._bytes_left = _BYTES_MAX
         self._batch = range(0)  # the offsets of the batch that was read last
         self._ranges: list[tuple[int, int]] = []  # those of its records
 
-    def has(self, offset: int) -> bool:
-        """Returns True if there surely is a record at this offset."""
+    def is_delivered(self, offset: int) -> bool:
+        """Returns True if there surely is a record at this offset, or was one when the queue came to it."""
         log = self._partition.log
+        if offset < self._finished_below and not log.has_gaps:
+            return True
         if not self._partition.start_offset <= offset < log.log_end_offset:
             return False
         if not log.has_gaps:

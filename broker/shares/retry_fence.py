@@ -62,11 +62,11 @@ class RetryFence(NamedTuple):
         return RetryFence(generation, after.start_offset, after.end_offset, False, tuple(finished[:_FINISHED_MAX]))
 
     def outdated(
-        self, header: RecordBatchHeader, copies: Sequence[Copy], partition: int, has_record: Callable[[int], bool]
+        self, header: RecordBatchHeader, copies: Sequence[Copy], partition: int, is_delivered: Callable[[int], bool]
     ) -> set[int]:
         """Returns the offsets of the copies in a batch that the queue must not get.
 
-        :param has_record: says whether this partition surely still has the record at an offset
+        :param is_delivered: says whether the queue surely gets or has got the record at an offset of this partition
         """
         finished: set[int] = set()
         for first_offset, end_offset, leader_epoch in self.finished:
@@ -77,7 +77,7 @@ class RetryFence(NamedTuple):
             if attempts is None or (origin is not None and origin.generation >= self.generation):
                 continue
             is_repeated = origin is not None and origin.partition == partition and origin.offset >= self.delivers_from
-            if offset in finished or (origin is not None and is_repeated and has_record(origin.offset)):
+            if offset in finished or (origin is not None and is_repeated and is_delivered(origin.offset)):
                 outdated.add(offset)
         return outdated
 

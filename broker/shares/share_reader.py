@@ -27,7 +27,7 @@ from ..replication.partition_request import Fetch, FetchOutcome, PartitionFetch,
 from .batch_excerpt import BatchExcerpts
 from .delivery import AcquiredRange, LogSlice
 from .originals import Originals
-from .retry_fence import NO_FENCE, RetryFence
+from .retry_fence import NO_FENCE
 from .share_partition import SharePartition
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def with_copies(core: SharePartition, read: Read, group_id: str, partition: Part
     """Tells the state of the copies from the ladder. The result ends before those for which it has no room."""
     for header, batch in read.batches:
         if header.has_retries:
-            attempts = partial(_attempts_in, batch, header, group_id, core.retry_fence or NO_FENCE, partition)
+            attempts = partial(_attempts_in, batch, header, group_id, core, partition)
             if not core.adopt(header.base_offset, header.last_offset, attempts):
                 earlier = [offsets for offsets in read.offsets.batches if offsets[0] < header.base_offset]
                 return LogSlice(read.offsets.start_offset, header.base_offset, earlier)
@@ -71,11 +71,13 @@ def with_copies(core: SharePartition, read: Read, group_id: str, partition: Part
 
 
 def _attempts_in(
-    batch: Buffer, header: RecordBatchHeader, group_id: str, fence: RetryFence, partition: Partition
+    batch: Buffer, header: RecordBatchHeader, group_id: str, core: SharePartition, partition: Partition
 ) -> list[tuple[int, int | None]]:
     """Returns the offset of each copy with its attempts, or with None if it is outdated or for another group."""
     copies = copies_in(batch, header, group_id)
-    outdated = fence.outdated(header, copies, partition.topic_id_partition.partition, Originals(partition).has)
+    fence = core.retry_fence or NO_FENCE
+    originals = Originals(partition, finished_below=0 if core.deleted else core.start_offset)
+    outdated = fence.outdated(header, copies, partition.topic_id_partition.partition, originals.is_delivered)
     return [(offset, None if offset in outdated else attempts) for offset, attempts, _ in copies]
 
 
