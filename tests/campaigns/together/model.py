@@ -94,9 +94,10 @@ class DeadLetter(NamedTuple):
 @dataclass
 class Queue:
     name: str
-    set_at: int  # when it was set up or reset
+    set_at: int = 0  # when it was set up or reset
     jobs: list = field(default_factory=list)
     finished: list = field(default_factory=list)
+    old_retries: list = field(default_factory=list)  # from before it was reset or set up again
 
     def match(self, deliveries):
         """Returns the job for each pair of an id and a row, and fails if the queue does not owe one of them."""
@@ -122,19 +123,27 @@ class Queue:
         self.jobs.append(Job(job.record, is_retry=True, is_paused=True))
 
     def end_pauses(self, ends):
-        for job in self.jobs:
+        for job in (*self.jobs, *self.old_retries):
             if job.is_paused:
                 job.is_paused = False
                 job.lowest_offsets = dict(ends)
 
     def begin_again(self, records, now):
-        """Each record is a job once. An unfinished retry may stand in for a record that is no longer there."""
-        orphans = [job for job in self.jobs if job.is_retry and (not job.record.is_present or job.record.may_go)]
-        for job in orphans:
-            job.is_optional = True
-        self.jobs = [*map(Job.of, records), *orphans]
+        """Each record is a job once, however many retries it had."""
+        self.old_retries += [job for job in (*self.finished, *self.jobs) if job.is_retry]
+        self.jobs = list(map(Job.of, records))
         self.finished = []
         self.set_at = now
+
+    def allow_stand_ins(self, *, is_loss_possible):
+        """One old retry may stand in for a record that is gone, unless the queue has certainly got that record."""
+        for job in {job.record: job for job in self.old_retries if not job.is_paused}.values():
+            has_run = any(done.record is job.record and not done.is_optional for done in self.finished)
+            if not job.record.is_present and (is_loss_possible or not has_run):
+                self.old_retries = [old for old in self.old_retries if old.is_paused or old.record is not job.record]
+                self.jobs.append(
+                    Job(job.record, is_retry=True, is_optional=True, lowest_offsets={job.record.partition: 0})
+                )
 
     def skip_all(self, now):
         """A job that waits in the ladder is not part of the backlog, so it may still come."""
@@ -191,16 +200,15 @@ class Topic:
     is_tiered: bool = False
     has_delays: bool = False
     was_compacted: bool = False
-    had_queue: bool = False
     records: list = field(default_factory=list)  # all that were ever committed, by partition and offset
     delayed: list = field(default_factory=list)  # not due yet
     arriving: list = field(default_factory=list)  # due or sent back; only their places are unknown
-    void_retries: int = 0  # how many retries may wait in the ladder although no queue owes them any more
     starts: Counter = field(default_factory=Counter)  # by partition, when the topic was last read
     trims: Counter = field(default_factory=Counter)  # by partition: the user has given up all below this offset
     keys_with_gaps: set = field(default_factory=set)  # a restore was asked for their trimmed records
     group: Group = field(default_factory=Group)
     queues: dict = field(default_factory=dict)
+    deleted_queues: dict = field(default_factory=dict)  # their retries stay
 
     @property
     def is_compacted(self):
@@ -217,8 +225,15 @@ class Topic:
         places = {(record.key, record.partition) for record in self.records if record.key is not None}
         return {key for key, count in Counter(key for key, _ in places).items() if count > 1}
 
-    def paused_jobs(self):
-        return [job for queue in self.queues.values() for job in queue.jobs if job.is_paused]
+    def scheduled_counts(self):
+        """Returns how many records may be in the ladder, where even a needless retry may stay until it is due."""
+        needed = [job for queue in self.queues.values() for job in queue.jobs if not job.is_optional]
+        known = [job for queue in self._all_queues() for job in (*queue.jobs, *queue.old_retries)]
+        least, most = (len(self.delayed) + sum(job.is_paused for job in jobs) for jobs in (needed, known))
+        return range(least, most + 1)
+
+    def _all_queues(self):
+        return [*self.queues.values(), *self.deleted_queues.values()]
 
     def has_lost_history(self):
         """True if a reader that was away may have missed something for good: a trimmed record, or a tombstone."""
@@ -233,8 +248,8 @@ class Topic:
             queue.jobs += map(Job.of, records)
 
     def add_queue(self, name, now):
-        self.queues[name] = Queue(name, now, list(map(Job.of, self.records)))
-        self.had_queue = True
+        self.queues[name] = self.deleted_queues.pop(name, Queue(name))
+        self.queues[name].begin_again(self.records, now)
 
     def give_up(self, offsets):
         """The user deletes all below these offsets, also unfinished jobs."""
@@ -246,9 +261,9 @@ class Topic:
     def lose_ladder(self):
         self.has_delays = False
         self.delayed = []
-        self.void_retries = 0
-        for queue in self.queues.values():
+        for queue in self._all_queues():
             queue.jobs = [job for job in queue.jobs if not job.is_paused]
+            queue.old_retries = [job for job in queue.old_retries if not job.is_paused]
 
     def bring_back_deleted(self):
         """The restore of one topic also returns what the backup has from before a trim or the retention."""
@@ -269,8 +284,7 @@ class Topic:
     def end_delays(self, ends):
         self.arriving += self.delayed
         self.delayed = []
-        self.void_retries = 0
-        for queue in self.queues.values():
+        for queue in self._all_queues():
             queue.end_pauses(ends)
 
     # --- what the brokers may and must delete --------------------------------------------------------------------
@@ -290,7 +304,7 @@ class Topic:
         overdue = {}
         for record in self.records:
             record.is_old = True
-            if self._expires() and not self.had_queue:
+            if self._expires() and not self._all_queues():
                 overdue[record] = "the retention"
             if self.is_compacted:
                 record.compactions += 1
@@ -373,8 +387,10 @@ class Topic:
             record.is_present = record.row in rows
         self.starts |= Counter(starts)
 
-    def verify_jobs(self, queue, delivered):
-        """Fails if the queue owes more than it has delivered, and forgets the jobs that it need not deliver."""
+    def verify_jobs(self, queue, deliveries):
+        """Fails unless the queue delivers what it owes. Returns the job for each pair of an id and a row."""
+        queue.allow_stand_ins(is_loss_possible=self.was_compacted or any(self.trims.values()))
+        delivered = queue.match(deliveries)
         for job in list(queue.jobs):
             if job in delivered:
                 job.is_optional = False
@@ -384,3 +400,4 @@ class Topic:
                 queue.finish(job)
             elif not job.is_paused:
                 job.is_optional = True  # a copy that is compacted less may bring its record back
+        return delivered

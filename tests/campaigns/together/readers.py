@@ -161,13 +161,12 @@ def queues(world, topic):
 def scheduled(world, topic):
     if not topic.has_delays:
         return
-    least = len(topic.delayed) + sum(not job.is_optional for job in topic.paused_jobs())
-    most = len(topic.delayed) + len(topic.paused_jobs()) + topic.void_retries
+    wanted = topic.scheduled_counts()
 
     def count():
         return world.site.admin.count_scheduled([topic.name])
 
-    wait_until(lambda: least <= count() <= most, "scheduled", lambda: f"{topic.name} has {count()} in place of {least}")
+    wait_until(lambda: count() in wanted, "scheduled", lambda: f"{topic.name} has {count()} in place of {wanted}")
 
 
 @reader()

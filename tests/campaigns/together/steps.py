@@ -198,7 +198,6 @@ def reset_queue(world, topic, number, to):
     queue = _existing_queue(topic, number)
     world.observe(topic)
     world.site.klamm("queues", "reset", queue.name, "--topic", topic.name, f"--to-{to}", "--execute")
-    topic.void_retries += len(topic.paused_jobs())
     if to == "earliest":
         queue.begin_again(topic.records, world.now)
     else:
@@ -209,8 +208,7 @@ def reset_queue(world, topic, number, to):
 def delete_queue(world, topic, number):
     queue = _existing_queue(topic, number)
     world.site.klamm("queues", "delete", queue.name, "--yes")
-    topic.void_retries += len(topic.paused_jobs())
-    del topic.queues[queue.name]
+    topic.deleted_queues[queue.name] = topic.queues.pop(queue.name)
     world.drop_standby()  # which keeps deleted groups
 
 

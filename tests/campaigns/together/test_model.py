@@ -76,7 +76,7 @@ def test_a_retry_comes_once_when_it_is_due_and_not_after_a_reset():
     topic.end_delays({0: 1})
     with pytest.raises(DisagreementError, match="lost retry"):
         topic.verify_jobs(queue, [])
-    topic.verify_jobs(queue, queue.match([retry]))
+    topic.verify_jobs(queue, [retry])
     queue.begin_again(topic.records, now=0)
     with pytest.raises(DisagreementError, match="extra job"):
-        queue.match([*deliveries(*topic.records), retry])
+        topic.verify_jobs(queue, [*deliveries(*topic.records), retry])

@@ -157,8 +157,7 @@ class World:
         wait_until(has_all, "lag of a queue", lambda: f"{queue.name} counts {lag()} jobs, and delivers {len(taken)}")
         self.observe(topic)
         taken.sort(key=lambda job: (id_of(job.record), job.record.offset))
-        matched = queue.match([(id_of(job.record), row_of(job.record)) for job in taken])
-        topic.verify_jobs(queue, matched)
+        matched = topic.verify_jobs(queue, [(id_of(job.record), row_of(job.record)) for job in taken])
         return list(zip(taken, matched, strict=True))
 
     # --- other clusters ------------------------------------------------------------------------------------------
