@@ -1,4 +1,4 @@
-"""Reports the logs that the cleaner does not keep up with, or has given up on.
+"""Reports the logs that the cleaner does not keep up with, has no room for, or has given up on.
 
 The cleaner cannot do that itself, because one compaction may keep it busy for hours.
 """
@@ -6,6 +6,7 @@ The cleaner cannot do that itself, because one compaction may keep it busy for h
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from ...base.units import size_text
 from ...node.monitoring.metrics import Family, gauge
 from ...node.problems import Finding
 from ...node.process.time_slice import TimeSlice
@@ -21,6 +22,9 @@ _BEHIND: Final = (
     f"Compaction has been due for more than {DELAY_SECONDS_MAX // 60} minutes, so the log keeps growing. Check the "
     "broker's log for errors, raise log.cleaner.io.max.bytes.per.second or log.cleaner.dedupe.buffer.size, or move "
     "compacted partitions to other brokers."
+)
+_NO_ROOM: Final = (
+    "Compaction needs {} of free space, so the log keeps its old records. Enlarge the disk, or make space on it."
 )
 _GIVEN_UP: Final = (
     "Compaction has failed, so the log keeps growing. The broker's log says why. It tries again after a restart."
@@ -59,7 +63,9 @@ class CompactionWatch:
                 if backlog is None or backlog.end_offset <= compaction_marks(log).cleaned_to:
                     backlog = _Backlog(end_offset, now_s)
                 backlogs[log] = backlog
-                if now_s - backlog.due_since_s > DELAY_SECONDS_MAX + cleaner.backoff_ms / 1000:
+                if needed_bytes := lacking_space(log):
+                    messages[log.topic_partition] = _NO_ROOM.format(size_text(needed_bytes))
+                elif now_s - backlog.due_since_s > DELAY_SECONDS_MAX + cleaner.backoff_ms / 1000:
                     messages[log.topic_partition] = _BEHIND
             await time_slice.pause()
 
@@ -87,6 +93,17 @@ class CompactionWatch:
             for key, log in manager.logs.items()
             if log.config.compacted
         ]
+
+
+def lacking_space(log: PartitionLog) -> int:
+    """Returns the free space with which the compaction of this log would succeed, or 0 if it does not wait for any."""
+    size_bytes = max(log.compaction.needed_bytes, default=0)
+    if not size_bytes or not log.config.compacted or size_bytes <= log.disk.spare_bytes:
+        return 0
+    # The margin is for the indexes, and for the reserve, which grows with the disk. Two digits keep the text steady.
+    size_bytes = (size_bytes + log.disk.kept_bytes) * 21 // 20
+    step: int = 10 ** max(len(str(size_bytes)) - 2, 0)
+    return -(-size_bytes // step) * step
 
 
 def _due_up_to(cleaner: LogCleaner, key: TopicIdPartition, log: PartitionLog) -> int | None:

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from ...base.units import size_text
 from ...cluster.topic_names import is_internal_topic
 from ...node.problems import LARGEST_TOPICS, MESSAGE_LENGTH_MAX, Finding
 from ...proto.controller_pb2 import DISK_FULL, DISK_NEARLY_FULL
@@ -12,6 +13,7 @@ from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
 from ..log.upkeep.deleted_front import freed_bytes
+from .compaction_watch import lacking_space
 
 _REASON_LENGTH_MAX: Final = 150
 _DISK_PROBLEMS: Final = (
@@ -37,7 +39,11 @@ def check_log_dirs(log_dirs: LogDirs) -> Iterator[Finding]:
     for state, kind, consequence in _DISK_PROBLEMS:
         if affected := [log_dir for log_dir in log_dirs.working if log_dir.disk.gauge.state == state]:
             folders = " and of ".join(log_dir.folder for log_dir in affected)
-            yield Finding(kind, _with_advice(f"The disk of {folders} {consequence} {_MAKE_SPACE}", affected))
+            message = f"The disk of {folders} {consequence} {_MAKE_SPACE}"
+            logs = (log for log_dir in affected for log in log_dir.logs.values())
+            if needed_bytes := max(map(lacking_space, logs), default=0):
+                message += f" Compaction needs {size_text(needed_bytes)} of free space."
+            yield Finding(kind, _with_advice(message, affected))
     failures = log_dirs.failures
     if failures and log_dirs.has_several:
         reasons = "; ".join(f"{path} has failed ({reason[:_REASON_LENGTH_MAX]})" for path, reason in failures.items())

@@ -21,16 +21,24 @@ class CompactionProgress:
         """Compaction has processed everything below this offset (Kafka's cleaner checkpoint)."""
         self.uncleanable: str | None = None
         """Why compaction skips this log until the next start."""
-        self._failed_with: tuple[int, int] | None = None  # the free bytes and the log end when it ran out of room
+        self.needed_bytes: list[int] = []
+        """The sizes of the new segments for which the last compaction had no room."""
+        self._attempted = range(0)  # the offsets of that compaction
+        self.segment_ended_ms: int | None = None
+        """When the cleaner last ended the active segment, by the monotonic clock."""
 
-    def ran_out_of_room(self, room_bytes: int, log_end_offset: int) -> None:
-        """Notes that the records which remain did not fit into the free space."""
-        self._failed_with = max(room_bytes, 0), log_end_offset
+    def segment_ended(self, now_ms: int) -> None:
+        """Notes that the cleaner has ended the active segment."""
+        self.segment_ended_ms = now_ms
 
-    def lacks_room(self, room_bytes: int, log_end_offset: int) -> bool:
-        """Returns True if another attempt would read the whole log again in vain."""
-        failed = self._failed_with
-        return failed is not None and room_bytes <= failed[0] * 5 // 4 and log_end_offset == failed[1]
+    def attempted(self, offsets: range, needed_bytes: list[int]) -> None:
+        """Notes a compaction of these offsets, and the sizes of the new segments that did not fit on the disk."""
+        self._attempted = offsets
+        self.needed_bytes = needed_bytes
+
+    def lacks_room(self, offsets: range, room_bytes: int) -> bool:
+        """Returns True if a compaction of these offsets would read the whole log again in vain."""
+        return offsets == self._attempted and bool(self.needed_bytes) and room_bytes < min(self.needed_bytes)
 
     def advance_to(self, offset: Offset) -> None:
         """Notes that compaction has processed everything below `offset`, in this process or in an earlier one.

@@ -44,6 +44,7 @@ class DiskGauge:
         self.has_waiting = False  # some follower waits until there is space
         self.is_exhausted = False  # nothing can be written
         self.refused = 0  # batches since the disk became full
+        self.had_space_ms = 0  # when a measurement last found the disk not full, by the monotonic clock
         self._held_until_ms = 0
         self._hold_ms = _HOLD_MS
         self._last_limits = (False, False)  # `refuses_copies` and `is_exhausted` at the last `release_waiting`
@@ -61,7 +62,12 @@ class DiskGauge:
     @property
     def spare_bytes(self) -> int:
         """What compaction may use. The rest is left to the coordinators, and to a controller on the same disk."""
-        return self.free_bytes - self.reserve_bytes // 8
+        return self.free_bytes - self.kept_bytes
+
+    @property
+    def kept_bytes(self) -> int:
+        """The free space that compaction leaves."""
+        return self.reserve_bytes // 8
 
     def would_alarm(self, space: DiskSpace) -> bool:
         """Returns True if this measurement would begin a warning, or is close to the reserve."""
@@ -100,6 +106,7 @@ class DiskGauge:
             self.state = DISK_FULL
         else:
             self.state = DISK_UNKNOWN if space is None else _state_if_not_full(space, self.state)
+            self.had_space_ms = now_ms
         self._client_floor = _NOTHING if self.is_full else reserve
         self._copy_floor = _NOTHING if self.refuses_copies else reserve // 2
 

@@ -6,6 +6,7 @@ min.cleanable.dirty.ratio of it is dirty, or when its oldest dirty record is old
 Unlike in Kafka, the age of a dirty segment counts too, so timestamps in the future do not postpone that.
 """
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -13,6 +14,8 @@ from ...log_config import LogConfig
 from ..retention import newest_ms
 
 _RELATIVE_OFFSET_MAX = 2**31 - 1
+_NEW_SEGMENT_BYTES = 4 * 4096
+"""What one more segment takes on a disk: a block each for its batches, a time index, a summary and a snapshot."""
 
 
 class SegmentFacts(NamedTuple):
@@ -85,14 +88,30 @@ def find_cleanable(
     return Cleanable(first_dirty_offset, end_offset, clean_bytes, dirty_bytes, overdue)
 
 
-def group_segments[T](segments: Sequence[tuple[SegmentFacts, T]], config: LogConfig) -> list[list[T]]:
-    """Groups segments that will become one: as many as certainly fit into a segment."""
+def is_worth_ending(active_bytes: int, log_bytes: int, *, was_ended: bool, share_bytes: int) -> bool:
+    """Returns True if the active segment of a log on a full disk should be ended, so that it can be compacted.
+
+    The first time, a few tombstones in it may free the whole log. From then on, only coordinators append, and their
+    records replace about as much as they take.
+
+    :param was_ended: a segment of this log was ended since the disk became full
+    :param share_bytes: how much of the reserve this log may take until it is compacted
+    """
+    if was_ended:
+        return active_bytes >= max(share_bytes, _NEW_SEGMENT_BYTES)
+    return log_bytes >= _NEW_SEGMENT_BYTES
+
+
+def group_segments[T](
+    segments: Sequence[tuple[SegmentFacts, T]], config: LogConfig, room_bytes: float = math.inf
+) -> list[list[T]]:
+    """Groups segments that will become one: as many as certainly fit into a segment, and into the room on the disk."""
     groups: list[list[T]] = []
     size = index_bytes = first_offset = 0
     for facts, segment in segments:
         fits = (
             groups
-            and size + facts.size_bytes <= config.segment_bytes
+            and size + facts.size_bytes <= min(config.segment_bytes, room_bytes)
             and index_bytes + facts.index_bytes <= config.segment_index_bytes
             and facts.end_offset - first_offset <= _RELATIVE_OFFSET_MAX
         )

@@ -55,6 +55,10 @@ class CleaningAborted(Exception):
 class OutOfRoom(Exception):
     """The records that remain need more space than the compaction may use."""
 
+    def __init__(self, needed_bytes: int) -> None:
+        super().__init__(needed_bytes)
+        self.needed_bytes = needed_bytes
+
 
 class DamageMet(Exception):
     """The compaction has met a damaged range, or a file that was truncated or removed while it was read."""
@@ -288,7 +292,7 @@ class Cleaning:
 
         :raises TombstonesDue: `passed_below` is None, and is needed. `transactions` is then of no further use.
         :raises RetriesMet: the same for `finished_below`.
-        :raises OutOfRoom: the new segment would be larger than `room_bytes`.
+        :raises OutOfRoom: the new segment would be larger than `room_bytes`, and differ from the old one.
         :raises OSError: the disk failed.
         :raises KafkaError: records cannot be read.
         """
@@ -315,6 +319,8 @@ class Cleaning:
             if len(sources) == 1 and cleaned.bytes_read == cleaned.bytes_written and not self._changed:
                 segment.remove()
                 return cleaned._replace(segment=None)
+            if cleaned.bytes_written > room_bytes:
+                raise OutOfRoom(cleaned.bytes_written)
             segment.write_indexes(final=True)
             segment.sync_indexes()
             segment.close_file()
@@ -366,7 +372,7 @@ class Cleaning:
         return CleanedBytes(
             segment,
             bytes_read,
-            segment.size,
+            writer.size_bytes,
             records_read,
             records_kept,
             records_invalid,
@@ -378,30 +384,33 @@ class Cleaning:
 
 
 class _Writer:
-    """Appends batches to a new segment, many at once."""
+    """Appends batches to a new segment, many at once. If they do not fit into the room, it only counts their bytes."""
 
     def __init__(self, segment: Segment, room_bytes: int) -> None:
         self.segment = segment
+        self.size_bytes = 0
         self._room_bytes = room_bytes
         self._data = bytearray()
         self._headers: list[RecordBatchHeader] = []
         self.next_offset = -1
 
     def write(self, batch: bytes) -> None:
-        self._room_bytes -= len(batch)
-        if self._room_bytes < 0:
-            raise OutOfRoom
         header = parse_header(batch)
         self._data += batch
         self._headers.append(header)
         self.next_offset = header.next_offset
+        self.size_bytes += len(batch)
         if len(self._data) >= _WRITE_BYTES:
             self.flush()
 
     def flush(self) -> None:
         segment = self.segment
-        segment.append(self._data, len(self._data))
-        for header in self._headers:
-            segment.note(segment.size, header.size_bytes, header.last_offset, header.newest_timestamp)
+        if self.size_bytes <= self._room_bytes:
+            segment.append(self._data, len(self._data))
+            for header in self._headers:
+                segment.note(segment.size, header.size_bytes, header.last_offset, header.newest_timestamp)
+        elif segment.size:  # the coordinators get the room back, because counting the rest can take long
+            segment.create()
+            segment.file_ends_at(0)
         self._data = bytearray()
         self._headers = []

@@ -5,12 +5,13 @@ round begins at once, because the map of keys may have been full. So a log that 
 does not keep the others waiting forever.
 
 The active segment is never compacted, so a round ends one that was created more than max.compaction.lag.ms ago.
-Every replica does that for its own log. On a full disk, every segment counts as that old.
+Every replica does that for its own log. On a full disk, a round also ends each one that is worth the files of a new
+segment, and compacts every dirty log.
 
 A compaction runs from the front of the log to the end of the dirty part, or until the map of keys is full. Each group
-of segments that is merged into one is swapped in separately, so a crash repeats work but loses none. A damaged log
-waits for its repair. One whose intact batches cannot be decoded is left alone until the next start, and is still
-served.
+of segments that is merged into one is swapped in separately, so a crash repeats work but loses none. A group for
+which the disk has no room is left out, and the status says how much it needs. A damaged log waits for its repair. One
+whose intact batches cannot be decoded is left alone until the next start, and is still served.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from heapq import heappop, heappush
 from importlib import import_module
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
 
 from .....base.background import keep_running, report_failure
@@ -40,7 +41,7 @@ from ...segments.segment import Segment
 from ...storage.compaction_progress import NO_LIMIT
 from ...storage.log_events import LogCompacted
 from ..scrub import check_identities, confirm_damage
-from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments
+from .cleanable import Cleanable, SegmentFacts, find_cleanable, group_segments, is_worth_ending
 from .cleaner_config import DEDUPE_BUFFER_BYTES, LogCleanerConfig
 from .offset_map import OffsetMap
 
@@ -50,6 +51,10 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 _TIME_ENTRY_BYTES: Final = 12
+_FULL_DISK_BACKOFF_MS: Final = 2_000
+"""The longest pause on a full disk, where busy coordinators could use up a small reserve between two rounds."""
+_SPARE_PER_DIRTY: Final = 4
+"""On a full disk, the active segments of all logs together may take this fraction of the room for compaction."""
 _ABORT_CHECK_SECONDS: Final = 0.01
 """How often `leave_alone` checks whether an aborted compaction has ended."""
 
@@ -141,7 +146,7 @@ class LogCleaner:
         while True:
             if not cleaned:
                 self._is_resting = True
-                await asyncio.sleep(self._config.backoff_ms / 1000)
+                await self._rest()
                 self._is_resting = False
             cleaned = False
             try:
@@ -151,6 +156,13 @@ class LogCleaner:
             except Exception as error:  # noqa: BLE001 - the other logs are still cleaned
                 report_failure(error, name="log-cleaner")
                 self._blame(error)
+
+    async def _rest(self) -> None:
+        """Waits for log.cleaner.backoff.ms, or less if the disk is full."""
+        for rested_ms in range(0, max(self._config.backoff_ms, 1), _FULL_DISK_BACKOFF_MS):
+            await asyncio.sleep(min(self._config.backoff_ms - rested_ms, _FULL_DISK_BACKOFF_MS) / 1000)
+            if any(log.disk.is_full for log in islice(self._logs.values(), 1)):  # all logs have the same disk
+                return
 
     def _blame(self, error: Exception) -> None:
         """Excludes the chosen log from now on, because nobody knows what is wrong with it."""
@@ -182,7 +194,11 @@ class LogCleaner:
         if not self.may_clean(log) or log.closed or not active.size or self._logs.limits(log).is_being_repaired:
             return False
         if log.disk.is_full:
-            return not _lacks_room(log)
+            ended_ms = log.compaction.segment_ended_ms
+            was_ended = ended_ms is not None and ended_ms > log.disk.had_space_ms
+            share_bytes = log.disk.spare_bytes // (_SPARE_PER_DIRTY * len(self._logs))
+            if is_worth_ending(active.size, log.size_bytes, was_ended=was_ended, share_bytes=share_bytes):
+                return True
         return lag_ms is not None and active.age_ms(self._clock.wall_ms()) > lag_ms
 
     async def _end_overdue_segment(self, log: PartitionLog) -> None:
@@ -191,6 +207,7 @@ class LogCleaner:
         if self._has_overdue_segment(log):
             try:
                 log.roll(self._clock.wall_ms())
+                log.compaction.segment_ended(self._clock.monotonic_ms())
             except KafkaStorageError as error:
                 logger.error("log_cleaning_failed partition=%s error=%s", log.topic_partition, error)
 
@@ -224,7 +241,7 @@ class LogCleaner:
 
     def _due(self, key: TopicIdPartition) -> _Candidate | None:
         log = self._logs.get(key)
-        if log is None or not self.may_clean(log) or _lacks_room(log):
+        if log is None or not self.may_clean(log):
             return None
         if log.unsynced.is_due:  # after a restart, no append may have done that
             log.sync()
@@ -236,6 +253,8 @@ class LogCleaner:
             cleanable = None
         self._chosen = None
         if cleanable is None or not cleanable.is_due(log.config):
+            return None
+        if log.compaction.lacks_room(range(log.log_start_offset, cleanable.end_offset), log.disk.spare_bytes):
             return None
         return _Candidate(key, log, cleanable)
 
@@ -268,7 +287,8 @@ class LogCleaner:
             # so it must have none past the limit.
             may_end_within=log.disk.is_full and not log.aborted.markers(limit, log.log_end_offset),
         )
-        return cleanable._replace(overdue=True) if cleanable is not None and log.disk.is_full else cleanable
+        is_urgent = log.disk.is_full or bool(log.compaction.needed_bytes)
+        return cleanable._replace(overdue=True) if cleanable is not None and is_urgent else cleanable
 
     # -- cleaning
 
@@ -348,6 +368,7 @@ class LogCleaner:
             if not log.config.compacted or log.closed or log.truncations != truncations or log.damage:
                 return False
             of_segment = {segment: source for (_, segment), source in zip(parts, sources, strict=True)}
+            ends = {segment: facts.end_offset for facts, segment in parts}
             wanted = [part for part in parts if part[0].base_offset < offsets.end_offset]
             totals: list[CleanedBytes] = []
             # Once per compaction, because it takes time. Later batches are not part of this compaction anyway.
@@ -357,15 +378,13 @@ class LogCleaner:
             transactions = TransactionFilter(end_offset)
             # A record of a transaction only replaces others because of its marker, which is below the high watermark.
             log.compaction.will_be_cleaned_by(Offset(max(end_offset, high_watermark if offsets.unmarked else 0)))
-            lacked_room = None
+            needed_bytes: list[int] = []
             finished_below: int | None = None
             passed_below = None if self._config.tombstone_hold_ms else NO_LIMIT
-            for group in (
-                [[segment] for _, segment in wanted] if log.disk.is_full else group_segments(wanted, log.config)
-            ):
+            for group in group_segments(wanted, log.config, self._room_bytes(log)):
                 needed = group
                 run = [of_segment[segment] for segment in group]
-                room = log.disk.spare_bytes
+                room = self._room_bytes(log)
                 clean = partial(cleaning.clean, run, offsets, needs)
                 before = transactions.copy()
                 try:
@@ -379,9 +398,9 @@ class LogCleaner:
                         except RetriesMet:
                             finished_below = await self._logs.finished_below(log)
                         transactions = before.copy()
-                except OutOfRoom:
-                    lacked_room = room
-                    if aborted:  # a later segment would lose the index by which this one's aborted records are known
+                except OutOfRoom as lack:
+                    needed_bytes.append(lack.needed_bytes)
+                    if _needs_later_index(log, ends[group[-1]]):
                         break
                     cleaning.keep_tombstones()  # the later segments may make room for this one
                     continue
@@ -403,15 +422,23 @@ class LogCleaner:
             self._running = None
             if not log.closed and log.failure is None:
                 log.summaries.write_missing()  # each swap has made all summaries old ones
-        if lacked_room is not None:
-            logger.warning("log_cleaning_lacks_space partition=%s free_bytes=%d", log.topic_partition, lacked_room)
-            log.compaction.ran_out_of_room(lacked_room, log.log_end_offset)
-        if log.truncations != truncations or lacked_room is not None:
+        if needed_bytes and not log.compaction.needed_bytes:
+            logger.warning("log_cleaning_lacks_space partition=%s bytes=%d", log.topic_partition, max(needed_bytes))
+        log.compaction.attempted(range(log.log_start_offset, cleanable.end_offset), needed_bytes)
+        if log.truncations != truncations or needed_bytes:
             return False
         log.compaction.advance_to(Offset(offsets.end_offset))
         _log_cleaned(log, cleanable, offsets, totals, self._clock.monotonic_ms() - began_ms)
         self._logs.report(log, LogCompacted(max((total.withheld_below for total in totals), default=0)))
         return offsets.end_offset > cleanable.first_dirty_offset
+
+    def _room_bytes(self, log: PartitionLog) -> int:
+        """Returns how large a new segment may be. The gauge may not have seen the last one yet.
+
+        :raises OSError: the disk failed.
+        """
+        space = self._file_system.space(log.directory) if log.disk.space is not None else None
+        return log.disk.spare_bytes if space is None else space.free_bytes - log.disk.kept_bytes
 
     async def _replace(
         self, log: PartitionLog, group: list[Segment], cleaned: CleanedBytes, truncations: int
@@ -477,8 +504,12 @@ def _remove_unwanted(segment: Segment) -> None:
         logger.warning("removal_failed path=%s error=%s", segment.path, error)
 
 
-def _lacks_room(log: PartitionLog) -> bool:
-    return log.compaction.lacks_room(log.disk.spare_bytes, log.log_end_offset)
+def _needs_later_index(log: PartitionLog, end_offset: int) -> bool:
+    """Returns True if only the index of a later segment shows that records below this offset were aborted.
+
+    Compacting that segment would remove its index.
+    """
+    return end_offset > log.compaction.cleaned_to and bool(log.aborted.markers(Offset(end_offset), Offset(end_offset)))
 
 
 def _first_dirty_offset(log: PartitionLog) -> int:

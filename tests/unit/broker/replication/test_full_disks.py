@@ -412,7 +412,7 @@ def test_a_compaction_that_does_not_fit_leaves_the_reserve_alone(caplog: pytest.
     async def test(cluster: ReplicaWorld) -> None:
         await topic(cluster, replicas=(1,), min_insync_replicas="1", cleanup_policy="compact")
         for key in range(20):
-            await produce(cluster, 1, bytes(RESERVE // 10), key=b"%d" % key)
+            await produce(cluster, 1, bytes(RESERVE // 10), key=b"%d" % (key % 19))
         leave(cluster, RESERVE - 1)
         await asyncio.sleep(100)
         assert caplog.text.count("log_cleaning_lacks_space") == 1
