@@ -12,7 +12,7 @@ from ...proto.problems_pb2 import ProblemKind
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
-from ..log.upkeep.deleted_front import freed_bytes
+from ..log.upkeep.deleted_front import bytes_on_disk
 from .compaction_watch import lacking_space
 
 _REASON_LENGTH_MAX: Final = 150
@@ -63,7 +63,7 @@ def _with_advice(message: str, log_dirs: Iterable[LogManager]) -> str:
     configs: dict[str, LogConfig] = {}
     for log_dir in log_dirs:
         for log in log_dir.logs.values():
-            sizes[log.topic_partition.topic] += log.size_bytes - freed_bytes(log)
+            sizes[log.topic_partition.topic] += bytes_on_disk(log)
             configs[log.topic_partition.topic] = log.config
     names = [name for name, size_bytes in sizes.most_common(_TOPICS_NAMED_MAX) if size_bytes]
     for count in range(len(names), 0, -1):

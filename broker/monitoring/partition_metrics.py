@@ -10,6 +10,7 @@ from typing import Final
 
 from ...cluster.delay_topics import target_of
 from ...node.monitoring.metrics import Family, Kind, Sample, counter, gauge, label
+from ..log.upkeep.deleted_front import bytes_on_disk
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions
@@ -57,7 +58,7 @@ _OF_LEADERS: Final[tuple[tuple[str, str, OfLeader], ...]] = (
     ("kafka_topic_partition_oldest_offset", "The first offset.", lambda partition, _: partition.start_offset),
 )
 _OF_REPLICAS: Final[tuple[tuple[str, str, Callable[[Partition], int]], ...]] = (
-    ("kafka_log_log_size", "Bytes of the replica's log.", lambda partition: partition.log.size_bytes),
+    ("kafka_log_log_size", "Bytes of the replica's log.", lambda partition: bytes_on_disk(partition.log)),
     ("kafka_log_log_numlogsegments", "Segments of the replica's log.", lambda partition: partition.log.segment_count),
     ("kafka_log_log_logstartoffset", "The first offset.", lambda partition: partition.start_offset),
     ("kafka_log_log_logendoffset", "The offset after the last record.", lambda partition: partition.log.log_end_offset),

@@ -23,6 +23,7 @@ _BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _SET_FILE_LOCK: Final = 37
 """F_OFD_SETLK of Linux, which Python lacks if it was built with an old C library."""
 _SECTOR_BYTES: Final = 512
+_ZERO_BLOCK: Final = bytes(4096)
 _READ_BYTES: Final = 64 * 1024
 """Python allocates this much for each read, however small the file is."""
 _NO_ACCESS_TIME: Final[int] = getattr(os, "O_NOATIME", 0)
@@ -85,6 +86,9 @@ class FileSystem(Protocol):
 
     def status(self, path: str) -> FileStatus | None:
         """Returns None if there is no such file."""
+
+    def allocated_bytes(self, path: str) -> int:
+        """Returns the space that a file takes on the disk. Its holes take none."""
 
     def is_same_file(self, descriptor: int, path: str) -> bool:
         """Returns False if the open file was deleted, or another one has taken its name."""
@@ -187,6 +191,9 @@ class RealFileSystem:
         except FileNotFoundError:
             return None
         return FileStatus(file_stat.st_size, file_stat.st_mtime_ns // 1_000_000)
+
+    def allocated_bytes(self, path: str) -> int:
+        return os.stat(path).st_blocks * _SECTOR_BYTES
 
     def is_same_file(self, descriptor: int, path: str) -> bool:
         try:
@@ -293,6 +300,24 @@ def write_all(file_system: FileSystem, descriptor: int, data: Buffer, position: 
         written = file_system.pwrite(descriptor, view, position)
         view = view[written:]
         position += written
+
+
+def append_sparse(file_system: FileSystem, descriptor: int, data: bytes, position: int) -> int:
+    """Appends to a file that ends at `position`, and leaves blocks of zeros as holes. Returns the bytes written.
+
+    It looks at the bytes and does not ask for the holes of their source, because SEEK_HOLE has taken data for holes on
+    some file systems.
+    """
+    block_bytes = len(_ZERO_BLOCK)
+    blocks = range(-position % block_bytes, len(data), block_bytes)
+    holes = [at for at in blocks if data.startswith(_ZERO_BLOCK, at)]
+    begin = 0
+    for end in (*holes, len(data)):
+        write_all(file_system, descriptor, data[begin:end], position + begin)
+        begin = end + block_bytes
+    if holes and holes[-1] + block_bytes == len(data):
+        file_system.truncate(descriptor, position + len(data))
+    return len(data) - len(holes) * block_bytes
 
 
 def user_of(path: str) -> str:

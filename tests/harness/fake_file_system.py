@@ -35,6 +35,19 @@ class _File:
     hole: range = range(0)  # takes no space
     preallocated: int = 0  # past its end, as on XFS
 
+    def grow_to(self, size: int) -> None:
+        """Only the largest gap counts as a hole."""
+        if size > len(self.data):
+            start = self.hole.start if self.hole.stop == len(self.data) else len(self.data)
+            self.hole = max(self.hole, range(start, size), key=len)
+            self.data.extend(bytes(size - len(self.data)))
+
+    def fill(self, begin: int, end: int) -> None:
+        """Only the larger rest of a hole stays one."""
+        hole = self.hole
+        if begin < hole.stop and hole.start < end:
+            self.hole = max(range(hole.start, begin), range(end, hole.stop), key=len)
+
 
 @dataclass
 class _Fault:
@@ -273,7 +286,8 @@ class FakeFileSystem:
         if self.bytes_until_kill is not None:
             content = content[: self.bytes_until_kill]
             self.bytes_until_kill -= len(content)
-        file.data.extend(bytes(max(position - len(file.data), 0)))
+        file.grow_to(position)
+        file.fill(position, position + len(content))
         file.data[position : position + len(content)] = content
         file.modified_ms = self.now_ms
         if file.bad is not None:
@@ -286,7 +300,7 @@ class FakeFileSystem:
         file, path = self._open[descriptor]
         self._maybe_fail("truncate", path)
         self._step()
-        file.data.extend(bytes(max(size - len(file.data), 0)))
+        file.grow_to(size)
         del file.data[size:]
         file.hole = range(file.hole.start, min(file.hole.stop, size))
         file.preallocated = 0
@@ -339,6 +353,11 @@ class FakeFileSystem:
     def status(self, path: str) -> FileStatus | None:
         file = self.files.get(path)
         return None if file is None else FileStatus(len(file.data), file.modified_ms)
+
+    def allocated_bytes(self, path: str) -> int:
+        if (file := self.files.get(path)) is None:
+            raise FileNotFoundError(errno.ENOENT, "no such file", path)
+        return len(file.data) - len(file.hole) + file.preallocated
 
     def is_same_file(self, descriptor: int, path: str) -> bool:
         return self._open[descriptor][0] is self.files.get(path)

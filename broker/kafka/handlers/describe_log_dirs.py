@@ -20,6 +20,7 @@ from ...log.disks.log_dirs import Directory
 from ...log.disks.log_mover import FutureLog
 from ...log.folder.manager import LogManager
 from ...log.partition_log import PartitionLog
+from ...log.upkeep.deleted_front import bytes_on_disk
 from ..context import RequestContext
 from ..messages import encoded
 from ..typed.describe_log_dirs import (
@@ -95,7 +96,7 @@ def _log(context: RequestContext, log: PartitionLog, future: FutureLog | None) -
     lag = NONE_ID if partition is None else max(0, partition.high_watermark - log.log_end_offset)
     return DescribeLogDirsPartition(
         partition_index=log.topic_partition.partition,
-        partition_size=log.size_bytes if future is None else future.size_bytes,
+        partition_size=bytes_on_disk(log) if future is None else future.size_bytes,
         offset_lag=lag if future is None else future.offset_lag,
         is_future_key=future is not None,
     )

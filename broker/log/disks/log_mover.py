@@ -29,6 +29,7 @@ from ..errors import lacks_descriptors
 from ..folder.manager import LogManager
 from ..formats.folder_names import future_name
 from ..partition_log import PartitionLog
+from ..upkeep.deleted_front import bytes_on_disk
 from ..upkeep.scrub import check_identities, scrub_log
 from .log_copy import CHUNK_BYTES, LogCopy, Part
 
@@ -86,7 +87,7 @@ class LogMover:
         earlier = self._moves.get(key)
         if earlier is not None and earlier.target is target and earlier.log is move.log:
             return ErrorCode.NONE
-        lacks_space = gauge.is_full or gauge.free_bytes - move.log.size_bytes < gauge.reserve_bytes
+        lacks_space = gauge.is_full or gauge.free_bytes - bytes_on_disk(move.log) < gauge.reserve_bytes
         if move.log.failure is not None or (lacks_space and target is not source):
             return ErrorCode.KAFKA_STORAGE_ERROR
         if earlier is not None:
@@ -110,7 +111,7 @@ class LogMover:
                 log = move.log
                 copied = 0 if move.copy is None else move.copy.size_bytes
                 left = (log.log_end_offset - log.log_start_offset) * (1 - copied / max(log.size_bytes, 1))
-                yield FutureLog(log, copied, max(round(left), 1))
+                yield FutureLog(log, 0 if move.copy is None else move.copy.bytes_on_disk, max(round(left), 1))
 
     async def run(self) -> None:
         """Works until cancelled."""

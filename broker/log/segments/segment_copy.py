@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from ....node.process.file_system import FileSystem, write_all
+from ....node.process.file_system import FileSystem, append_sparse, write_all
 from ..errors import DamagedBatchError
 from .segment import Segment
 from .segment_scan import DamagedRange, SegmentScan
@@ -21,12 +21,20 @@ class Patch(NamedTuple):
 
 
 def copy_segment(
-    file_system: FileSystem, source: int, old: Segment, new: Segment, patch: Patch, *, end_offset: int, gaps: bool
+    file_system: FileSystem,
+    source: int,
+    old: Segment,
+    new: Segment,
+    patch: Patch,
+    *,
+    end_offset: int,
+    gaps: bool,
+    is_sparse: bool,
 ) -> list[DamagedRange]:
     """Writes and syncs the files of `new`, checks every batch in it, and returns the ranges that are damaged still.
 
     `source` is the descriptor of `old`, which does not grow any more. Damage is copied as it is, with zeros for what
-    cannot be read.
+    cannot be read. With `is_sparse`, zeros take no space in the copy.
 
     :raises OSError: the disk failed.
     :raises DamagedBatchError: more of `old` is unreadable than was known.
@@ -44,11 +52,12 @@ def copy_segment(
     new.create()
     target = new.descriptor()
     size = 0
+    write = append_sparse if is_sparse else write_all
     old_file = scan_of(source, old.size)
     for begin, end, after in ((0, patch.position, patch.data), (patch.end_position, old.size, b"")):
         for position in range(begin, end, _COPY_BYTES):
             count = min(_COPY_BYTES, end - position)
-            write_all(file_system, target, old_file.read(position, count).ljust(count, b"\0"), size)
+            write(file_system, target, old_file.read(position, count).ljust(count, b"\0"), size)
             size += count
         write_all(file_system, target, after, size)
         size += len(after)

@@ -49,10 +49,20 @@ async def free_deleted_front(log: PartitionLog, now_ms: int) -> None:
         logger.info("log_front_freed partition=%s log_start_offset=%d bytes=%d", log.topic_partition, start, size)
 
 
-def freed_bytes(log: PartitionLog) -> int:
-    """Returns the size of the hole that this process has made, which `log.size_bytes` includes."""
-    ranges = log.segments.containing(log.log_start_offset).damage
-    return sum(hole.end_position - hole.position for hole in ranges if hole.reason == _DELETED)
+def bytes_on_disk(log: PartitionLog) -> int:
+    """Returns the space that the segments of a log take. Unlike `log.size_bytes`, that leaves out their holes."""
+    size_bytes = log.size_bytes
+    for segment in log.segments:
+        if not may_have_hole(log, segment):
+            break
+        with suppress(OSError):  # the next read or sync reports that
+            size_bytes -= max(segment.size - log.storage.file_system.allocated_bytes(segment.path), 0)
+    return size_bytes
+
+
+def may_have_hole(log: PartitionLog, segment: Segment) -> bool:
+    """Returns True if the segment has deleted records. Only the file system knows whether they still take space."""
+    return segment.base_offset < log.log_start_offset
 
 
 def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:

@@ -33,6 +33,7 @@ from ..segments.segment import RELATIVE_OFFSET_MAX, Segment
 from ..segments.segment_copy import COPY_SUFFIX, Patch, copy_segment
 from ..segments.segment_scan import UNREADABLE, DamagedRange
 from ..segments.segment_search import is_indexed
+from .deleted_front import may_have_hole
 from .repair_piece import PeerLog, Piece, checked_piece, empty_piece, epochs_with
 
 logger = logging.getLogger(__name__)
@@ -368,12 +369,21 @@ class LogRepair:
         new = Segment(file_system, pool, storage.directory, old.base_offset, log.config, now_ms, suffix=COPY_SUFFIX)
         end_offset = log.damage.end_of(old)
         gaps = log.state.has_gaps
+        is_sparse = may_have_hole(log, old)
         if not old.is_open and file_system.status(old.path) is None:
             old.create()
         source = old.pin()
         try:
             work = asyncio.to_thread(
-                copy_segment, file_system, source, old, new, patch, end_offset=end_offset, gaps=gaps
+                copy_segment,
+                file_system,
+                source,
+                old,
+                new,
+                patch,
+                end_offset=end_offset,
+                gaps=gaps,
+                is_sparse=is_sparse,
             )
             try:
                 ranges = await to_the_end(work)
