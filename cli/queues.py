@@ -234,7 +234,8 @@ def delete_queues(
 ) -> None:
     """Delete queues without members.
 
-    They forget which jobs are done, and lose their settings. All topics stay, and so do their scheduled jobs.
+    They forget which jobs are done, and lose their settings. All topics stay, and so do their delayed records.
+    A new queue with the same name does not get their retries.
     """
     what = f"queue{'s' if len(names) > 1 else ''} {', '.join(names)}"
     with connected_admin(bootstrap_servers) as admin, suggesting(names, lambda: _all_groups(admin)):
@@ -247,7 +248,7 @@ def delete_queues(
         admin.delete_share_groups(names)
     say(f"Deleted {what} on {cluster_at(bootstrap_servers)}.")
     if has_scheduled:
-        say("Scheduled jobs will still arrive in their topic. To delete them too, run: klamm topics delete TOPIC")
+        say("Delayed records will still arrive in their topic. To delete them too, run: klamm topics delete TOPIC")
 
 
 def _milliseconds(text: str | None, option: str) -> int | None:

@@ -39,7 +39,9 @@ _CHECK_SECONDS_MAX: Final = 1.0
 """The longest time between two looks for locks that are due."""
 _LOST: Final = "the job's lock has ended, so it may go to another member"
 _NOT_HELD: Final = "this stream holds no such job: it was acknowledged before, or its lock has ended"
-_NO_LADDER: Final = "{topic!r} is compacted, or has no delays yet. Set them up with `{command}`"
+_NO_LADDER: Final = (
+    "delays need a topic without compaction that is set up for them. To set {topic!r} up, run `{command}`"
+)
 
 type Timed = Callable[[], AbstractContextManager[None]]
 """Counts a request for the metrics, with its time."""
