@@ -207,9 +207,10 @@ class Sink(ConsumerRebalanceListener):
             self._restores = settings.get(RESTORES, "")
             is_compacted = "compact" in settings["cleanup.policy"]
             self._upsert = is_compacted if upsert is None else upsert
+            needs_tombstones = self._upsert and is_compacted
             self._tombstone_retention_ms = int(settings["delete.retention.ms"])
-            self._retrying(lambda: self._open(catalog, names), _FEW_ATTEMPTS)
-            if self._upsert and is_compacted:
+            self._retrying(lambda: self._open(catalog, names, needs_tombstones), _FEW_ATTEMPTS)
+            if needs_tombstones:
                 self._retrying(lambda: self._warn_of_expired_deletes(names), _FEW_ATTEMPTS)
         # With a part of the UUID, sinks of tables that have the same name in two catalogs are in two groups.
         group = f"klamm-sink-{self._progress.table}-{self._table.iceberg.metadata.table_uuid.hex[-8:]}"
@@ -248,13 +249,22 @@ class Sink(ConsumerRebalanceListener):
     def _has_reached(self, ends: Mapping[TopicPartition, int]) -> bool:
         return all(self._reached.get(name.partition, -1) >= end for name, end in ends.items())
 
-    def _open(self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition]) -> None:
+    def _open(
+        self, catalog: str | os.PathLike[str] | Catalog, names: list[TopicPartition], needs_tombstones: bool
+    ) -> None:
         self._row_maker = RowMaker(self._topic, self._connection.registry(), self._row_options)
         self._catalog = open_catalog(catalog)
         self._open_tables()
         self._row_maker.check_registry(self._table)
         if not self._table.offsets():  # from now on, no record of any partition can be deleted unnoticed
             self._table.commit(None, {}, _by_number(self._source.beginning_offsets(names)))
+        # A copy does not know which tombstones its source had removed. The first commit would hide the pause.
+        if needs_tombstones and self._table.has_new_copy() and self._risky_pause_ms(names):
+            self._refuse_missing(
+                f"{self._topic} was restored or migrated, and {self._table.name} has not been written for longer than "
+                "its delete.retention.ms. Compaction may have removed tombstones in that time, so copy the topic into "
+                "a new table"
+            )
         if self._table.has_new_restore():
             self._table.follow_restore()
         if self._upsert and self._table.is_empty():
@@ -306,15 +316,17 @@ class Sink(ConsumerRebalanceListener):
 
     def _warn_of_expired_deletes(self, names: list[TopicPartition]) -> None:
         """Warns if unread tombstones may have expired, and the brokers cannot say so, as over Kafka's protocol."""
-        if self._source.removal_marks(names) is not None:
-            return
-        stored = self._table.offsets()
-        pause_ms = _now_ms() - self._table.iceberg.metadata.last_updated_ms
-        if pause_ms <= self._tombstone_retention_ms or not any(stored.values()):
-            return
-        ends = self._source.end_offsets(names)
-        if any(stored.get(name.partition, 0) < end for name, end in ends.items()):
+        if self._source.removal_marks(names) is None and (pause_ms := self._risky_pause_ms(names)):
             warn_of_long_pause(self._progress.table, self._topic, pause_ms)
+
+    def _risky_pause_ms(self, names: list[TopicPartition]) -> int:
+        """Returns the time since the table was written, if an unread tombstone may have expired in it; otherwise 0."""
+        stored = self._table.offsets()
+        pause_ms: int = _now_ms() - self._table.iceberg.metadata.last_updated_ms
+        if pause_ms <= self._tombstone_retention_ms or not any(stored.values()):
+            return 0
+        ends = self._source.end_offsets(names)
+        return pause_ms if any(stored.get(name.partition, 0) < end for name, end in ends.items()) else 0
 
     def _open_tables(self) -> None:
         settings = TableSettings(

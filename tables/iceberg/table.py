@@ -146,6 +146,10 @@ class SinkTable:
         """Returns True if the topic was restored since the last commit of the table as it was last loaded."""
         return self._checkpoint().restores != self._restores
 
+    def has_new_copy(self) -> bool:
+        """Like `has_new_restore`, but also returns True after a migration."""
+        return self.properties.get(_TOPIC_ID, self.topic_id) != self.topic_id or self.has_new_restore()
+
     def follow_restore(self) -> None:
         """Stores the offsets that apply after a new restore. The table then refuses the sinks of the old cluster."""
         offsets = self.offsets()

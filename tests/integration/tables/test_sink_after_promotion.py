@@ -2,7 +2,7 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,7 @@ from klamm.deploy.local import LocalCluster
 from klamm.tables import sink
 from klamm.tables.iceberg import SinkError
 from klamm.tables.iceberg.catalog import open_catalog
+from klamm.testing import Kit
 from klamm.testing.relay import Relay
 
 
@@ -52,6 +53,30 @@ def test_the_table_follows_promotions_and_refuses_the_topic_that_it_has_left(tmp
         sink("orders", tmp_path, until_end=True, bootstrap_servers=primary.bootstrap_servers)
 
     assert values_in(tmp_path) == [b"first", b"second", b"third"]
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+def test_an_upsert_that_may_have_missed_a_tombstone_stops_at_the_copy(tmp_path: Path, is_behind: bool) -> None:
+    settings = {"cleanup.policy": "compact", "delete.retention.ms": 1}
+    with (
+        LocalCluster(1, 1, combined=True, spare=False, testing=True) as primary,
+        LocalCluster(1, 1, combined=True, spare=False) as standby,
+        Kit(primary) as kit,
+    ):
+        orders = kit.topic("orders", settings=settings)
+        orders.seed([b"first"], key=b"ann")
+        sink("orders", tmp_path, until_end=True, bootstrap_servers=primary.bootstrap_servers)
+        if is_behind:
+            orders.seed([None], key=b"ann")
+            orders.seed([b"second"], key=b"bob")
+            kit.time.advance(days=31)  # for so long, the sink's group holds the tombstone
+            assert [record.key for record in orders.records()] == [b"bob"]
+        migrate("copy", "--once", source=primary.kafka_bootstrap_servers, target=standby.bootstrap_servers)
+        migrate("promote", "--force", "--yes", "*", source=None, target=standby.bootstrap_servers)
+
+        for _ in range(2):
+            with pytest.raises(SinkError, match="removed tombstones") if is_behind else nullcontext():
+                sink("orders", tmp_path, until_end=True, bootstrap_servers=standby.bootstrap_servers)
 
 
 def test_a_running_sink_follows_its_address_to_the_promoted_standby(tmp_path: Path) -> None:
