@@ -235,10 +235,12 @@ class Topic:
     def _all_queues(self):
         return [*self.queues.values(), *self.deleted_queues.values()]
 
+    def may_lack_tombstones(self):
+        return any(record.value is None and record.may_be_compacted for record in self.records)
+
     def has_lost_history(self):
         """True if a reader that was away may have missed something for good: a trimmed record, or a tombstone."""
-        tombstones = (record for record in self.records if record.value is None)
-        return any(self.starts.values()) or any(record.may_be_compacted for record in tombstones)
+        return any(self.starts.values()) or self.may_lack_tombstones()
 
     # --- what users do -------------------------------------------------------------------------------------------
 

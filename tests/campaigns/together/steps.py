@@ -457,7 +457,7 @@ def restore_topic(world, topic):
     if follower := world.running.pop(("running_consumer", topic.name), None):
         follower.close()  # for a consumer it is a new topic, which it would read again
     topic.bring_back_deleted()
-    topic.forget_ages(world.now)
+    world.note_copy(topic)
     world.drop_standby()
 
 

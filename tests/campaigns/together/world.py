@@ -190,4 +190,12 @@ class World:
         self.drop_standby()
         self.backup_folder = self.new_folder()
         for topic in self.topics.values():
-            topic.forget_ages(self.now)
+            self.note_copy(topic)
+
+    def note_copy(self, topic):
+        """After a copy, an upsert that may have missed a tombstone stops because of the length of its pause. Moved time
+        does not lengthen that, so it gets its new table here.
+        """
+        topic.forget_ages(self.now)
+        if topic.may_lack_tombstones():
+            self.tables.pop((topic, True), None)
