@@ -117,7 +117,7 @@ def _share_of(reader):
     """Returns the share of the sampling checks that ask this reader."""
     if reader.is_always_asked:
         return 1
-    return 0.06 if reader.is_slow else 0.25
+    return 0.03 if reader.is_slow else 0.25
 
 
 def _check(world, readers, result):

@@ -36,11 +36,11 @@ def written_names():
 def draw(seed, count):
     """Returns the steps that prepare the topics, and then `count` random steps with checks between them.
 
-    Even seeds begin with the rich state. Each seed leaves out a third of the kinds of steps, so that the others meet
+    Even seeds begin with the rich state. Each seed leaves out some kinds of steps, so that the others meet
     more often.
     """
     chance = random.Random(seed)
-    node_count = 3 if seed % 7 == 0 else 1
+    node_count = 3 if seed % 11 == 0 else 1
     opening = [("nodes", node_count)]
     if seed % 2 == 0:
         opening += written(RICH_STATE)
@@ -49,7 +49,8 @@ def draw(seed, count):
         sizes = (_LARGE_SEGMENT_BYTES,) if seed % 3 == 0 else ()
         policies = ("delete", "delete", "compact")
         opening += [("create", name, chance.choice((1, 1, 2)), chance.choice(policies), *sizes) for name in "ab"]
-    names = [name for name in STEPS if chance.random() < 0.67 or name in ("write", "advance")]
+    shares = {name: 0.15 if step.is_slow else 0.75 for name, step in STEPS.items()} | {"write": 1, "advance": 1}
+    names = [name for name, share in shares.items() if chance.random() < share]
     names = [name for name in names if node_count > 1 or name != "move_leaders"]
     steps = []
     for name in chance.choices(names, [STEPS[name].weight for name in names], k=count):

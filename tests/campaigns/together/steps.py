@@ -37,19 +37,21 @@ class Step(NamedTuple):
     function: Callable
     weight: int
     choices: dict
+    is_slow: bool
     keeps_transaction: bool
 
 
-def step(weight, *, keeps_transaction=False, **choices):
+def step(weight, *, is_slow=False, keeps_transaction=False, **choices):
     """Registers a step. The runner replaces an argument `topic` by the model's topic of that name.
 
     :param weight: how often a search draws it
+    :param is_slow: whether it starts processes, so that fewer seeds use it
     :param keeps_transaction: whether a transaction may stay open during it
     :param choices: for each argument, the values to draw from, or a function of the random generator
     """
 
     def register(function):
-        STEPS[function.__name__] = Step(function, weight, choices, keeps_transaction)
+        STEPS[function.__name__] = Step(function, weight, choices, is_slow, keeps_transaction)
         return function
 
     return register
@@ -80,7 +82,7 @@ def write(world, topic, letters, client="sdk", outcome="plain"):
         topic.store(records)
 
 
-@step(1, topic=_TOPICS, letters=_letters, version=(1, 2, 3))
+@step(2, is_slow=True, topic=_TOPICS, letters=_letters, version=(1, 2, 3))
 def write_with_schema(world, topic, letters, version):
     records = new_records(world, topic, letters)
     encode_with_schema(world.site, topic, records, version)
@@ -375,7 +377,7 @@ def _node(world, number):
     return min(number, world.site.node_count)
 
 
-@step(3, keeps_transaction=True, how=("stop", "kill"), number=(1, 2, 3))
+@step(3, is_slow=True, keeps_transaction=True, how=("stop", "kill"), number=(1, 2, 3))
 def restart(world, how, number=1):
     if how == "kill":
         world.site.cluster.kill(_node(world, number))
@@ -403,7 +405,7 @@ def stall(world, topic):
         resumption.join()
 
 
-@step(1)
+@step(2, is_slow=True)
 def fill_disk(world):
     """The node runs with a reserve that is larger than the free space, until it has compacted what it can."""
     site = world.site
@@ -437,7 +439,7 @@ def back_up(world):
             raise
 
 
-@step(1, keeps_transaction=True)
+@step(2, is_slow=True, keeps_transaction=True)
 def restore(world):
     """Backs up, and restores that into a new cluster."""
     back_up(world)
@@ -447,7 +449,7 @@ def restore(world):
     world.site.klamm("restore", folder, "--allow-expiry")
 
 
-@step(2, topic=_TOPICS)
+@step(2, is_slow=True, topic=_TOPICS)
 def restore_topic(world, topic):
     """Backs up, deletes the topic, and restores it into the same cluster."""
     world.observe(topic)
@@ -461,7 +463,7 @@ def restore_topic(world, topic):
     world.drop_standby()
 
 
-@step(1, keeps_transaction=True)
+@step(2, is_slow=True, keeps_transaction=True)
 def restore_from_bucket(world):
     """The cluster loses all disks. The running readers keep running."""
     world.end_transaction(is_lost=True)
@@ -469,13 +471,13 @@ def restore_from_bucket(world):
     world.continue_on(world.site)
 
 
-@step(1, keeps_transaction=True)
+@step(2, is_slow=True, keeps_transaction=True)
 def copy(world):
     """Brings the standby up to date, after starting one if there is none."""
     world.copy_to_standby()
 
 
-@step(1, how=("planned", "forced"))
+@step(2, is_slow=True, how=("planned", "forced"))
 def promote(world, how):
     """Migrates to the standby. Before a forced promotion, the primary is lost."""
     world.copy_to_standby()
