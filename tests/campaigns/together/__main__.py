@@ -44,7 +44,7 @@ def _parse_arguments():
     parser = argparse.ArgumentParser(prog="python -m campaigns.together", description=__doc__)
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--runs", type=int, default=1, help="the number of seeds")
-    parser.add_argument("--steps", type=int, default=40, help="the number of random steps of each seed")
+    parser.add_argument("--steps", type=int, default=120, help="the number of random steps of each seed")
     parser.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="run these lists instead")
     parser.add_argument("--shrink", action="store_true", help="look for the shortest list that fails in the same way")
     parser.add_argument("--times", action="store_true", help="print how long each step and reader has taken in all")

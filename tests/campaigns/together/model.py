@@ -86,9 +86,12 @@ class Job:
         return any(offset < offsets.get(partition, 0) for partition, offset in self.lowest_offsets.items())
 
 
-class DeadLetter(NamedTuple):
+@dataclass(eq=False)
+class DeadLetter:
     record: Record
     origin: Row  # the record itself, or its retry
+    is_sent_back: bool = False
+    was_skipped: bool = False  # by a send-back, because its origin was gone
 
 
 @dataclass
@@ -260,6 +263,19 @@ class Topic:
             for job in queue.jobs:
                 job.is_optional |= job.may_lie_below(offsets)
 
+    def send_back(self, letter):
+        """Returns the new record. It need not arrive if the one that the dead letter has copied may be gone."""
+        record = letter.record
+        if letter.origin == record.row:
+            may_be_gone = record.may_go or not record.is_present
+        else:
+            may_be_gone = self.was_compacted or self.has_retention
+        may_be_gone |= letter.was_skipped or letter.origin.offset < self.starts[letter.origin.partition]
+        self.arriving.append(
+            Record(record.id, record.key, record.value, record.schema_version, is_optional=may_be_gone)
+        )
+        return self.arriving[-1]
+
     def lose_ladder(self):
         self.has_delays = False
         self.delayed = []
@@ -347,7 +363,8 @@ class Topic:
         """Learns where the brokers have put the records that were on their way."""
         known = {record.row for record in self.records}
         for record_id, row in identified_rows:
-            record = next((record for record in self.arriving if record.id == record_id), None)
+            fitting = (record for record in self.arriving if record.id == record_id)
+            record = min(fitting, key=lambda record: record.is_optional, default=None)
             if record is not None and row not in known:
                 self.arriving.remove(record)
                 record.partition = row.partition

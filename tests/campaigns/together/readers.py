@@ -172,11 +172,11 @@ def scheduled(world, topic):
 @reader()
 def dead_letters(world, topic):
     for name in topic.queues:
-        waiting = world.dead_letters[name]
-        agree("dead_letters", topic, world.site.admin.count_dead_letters(name), len(waiting))
-        copies = world.site.read(f"dlq.{name}")[-len(waiting) :] if waiting else []
-        got = sorted(((id_of(copy), copy.key, copy.value) for copy in copies), key=lambda copy: copy[0])
-        wanted = sorted((letter.record for letter in waiting), key=lambda record: record.id)
+        letters = world.dead_letters[name]
+        count = world.site.admin.count_dead_letters(name)
+        agree("dead_letters", topic, count, sum(not letter.is_sent_back for letter in letters))
+        got = [(id_of(copy), copy.key, copy.value) for copy in sorted(world.site.read(f"dlq.{name}"), key=id_of)]
+        wanted = sorted((letter.record for letter in letters), key=lambda record: record.id)
         agree("dead_letters", topic, got, [(record.id, record.key, record.value) for record in wanted])
 
 

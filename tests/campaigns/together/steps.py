@@ -13,7 +13,7 @@ import confluent_kafka
 from harness.waiting import WAIT_S
 from klamm.client import Consumer
 
-from .model import HOLD_HOURS, DeadLetter, Record, Row, expect
+from .model import HOLD_HOURS, DeadLetter, Row, expect
 from .site import HOUR_MS, RefusedError, Site, row_of
 from .world import GROUP, TINY_SEGMENT_BYTES, OpenTransaction, wait_until
 from .writing import WRITERS, begin_with_confluent, encode_with_schema, headers_of, new_records, sdk_producer
@@ -178,20 +178,15 @@ def _judge(world, topic, queue, job, owed, verdict):
 def send_back(world, topic, number):
     """Sends the dead letters back. One that arrives after a tombstone is its key's newest value."""
     queue = _existing_queue(topic, number)
-    letters = world.dead_letters[queue.name]
+    letters = [letter for letter in world.dead_letters[queue.name] if not letter.is_sent_back]
     require(letters and not (topic.is_compacted and any(letter.record.key is None for letter in letters)))
     world.observe(topic)
     world.site.klamm("queues", "send-back", queue.name, "--execute", "--force", "--skip-lost")
-    for record, origin in world.dead_letters.pop(queue.name):
-        if record in topic.records:
-            is_retry = origin != record.row
-            may_be_gone = topic.was_compacted or topic.has_retention if is_retry else record.may_go
-            is_gone = origin.offset < topic.starts[origin.partition] or not (is_retry or record.is_present)
-            is_optional = may_be_gone or is_gone
-            topic.arriving.append(
-                Record(record.id, record.key, record.value, record.schema_version, is_optional=is_optional)
-            )
+    copies = {letter: topic.send_back(letter) for letter in letters if letter.record in topic.records}
     world.observe(topic)
+    for letter in letters:
+        letter.is_sent_back = copies.get(letter) in topic.records
+        letter.was_skipped = not letter.is_sent_back
     topic.arriving = []
 
 
