@@ -228,6 +228,13 @@ def disasters(job: Job) -> None:
 
 
 @job_in("search")
+def together(job: Job) -> None:
+    """Random steps across all features, after which every reader must agree with one model."""
+    job.require("go")
+    job.python(f"-m campaigns.together --seed {SEED} --runs 22")
+
+
+@job_in("search")
 def fuzz(job: Job) -> None:
     """Damaged requests, without a memory limit and with a small one."""
     job.python(f"-m campaigns.fuzz --frames 100000 --seed {SEED}")
