@@ -101,6 +101,8 @@ class Queue:
     jobs: list = field(default_factory=list)
     finished: list = field(default_factory=list)
     old_retries: list = field(default_factory=list)  # from before it was reset or set up again
+    stood_in: set = field(default_factory=set)  # the records for which one of those has come since
+    was_copied: bool = False
 
     def match(self, deliveries):
         """Returns the job for each pair of an id and a row, and fails if the queue does not owe one of them."""
@@ -136,17 +138,22 @@ class Queue:
         self.old_retries += [job for job in (*self.finished, *self.jobs) if job.is_retry]
         self.jobs = list(map(Job.of, records))
         self.finished = []
+        self.stood_in = set()
         self.set_at = now
 
     def allow_stand_ins(self, *, is_loss_possible):
-        """One old retry may stand in for a record that is gone, unless the queue has certainly got that record."""
-        for job in {job.record: job for job in self.old_retries if not job.is_paused}.values():
-            has_run = any(done.record is job.record and not done.is_optional for done in self.finished)
-            if not job.record.is_present and (is_loss_possible or not has_run):
-                self.old_retries = [old for old in self.old_retries if old.is_paused or old.record is not job.record]
-                self.jobs.append(
-                    Job(job.record, is_retry=True, is_optional=True, lowest_offsets={job.record.partition: 0})
-                )
+        """One old retry may stand in for a record that is gone, unless the queue has certainly got that record.
+
+        A recovery may repeat jobs, so after one, each old retry of such a record may come.
+        """
+        for old in list(self.old_retries):
+            record = old.record
+            has_run = any(done.record is record and not done.is_optional for done in self.finished)
+            is_due = not old.is_paused and not record.is_present
+            if is_due and (self.was_copied or (record not in self.stood_in and (is_loss_possible or not has_run))):
+                self.old_retries.remove(old)
+                self.stood_in.add(record)
+                self.jobs.append(Job(record, is_retry=True, is_optional=True, lowest_offsets={record.partition: 0}))
 
     def skip_all(self, now):
         """A job that waits in the ladder is not part of the backlog, so it may still come."""
@@ -198,6 +205,7 @@ class Topic:
     name: str
     partition_count: int
     policy: str
+    segment_bytes: int
     first_id: int  # the records of earlier topics with this name have lower ones
     has_retention: bool = False
     is_tiered: bool = False
@@ -292,12 +300,14 @@ class Topic:
         self.starts.clear()
         self.trims.clear()
 
-    def forget_ages(self, now):
+    def note_copy(self, now):
         """A copy knows nothing of the time that was skipped, so it may keep tombstones for longer."""
         for record in self.records:
             record.compactions = 0
         if self.group.active_at is not None:
             self.group.active_at = now
+        for queue in self._all_queues():
+            queue.was_copied = True
 
     def end_delays(self, ends):
         self.arriving += self.delayed
@@ -332,9 +342,6 @@ class Topic:
                     overdue[record] = "the time of a tombstone"
         self.allow_deletions(now)
         return overdue
-
-    def obsolete_records(self):
-        return [record for record in self.present() if self.is_compacted and self._is_obsolete(record)]
 
     def _expires(self):
         return self.has_retention and "delete" in self.policy

@@ -400,23 +400,25 @@ def stall(world, topic):
         resumption.join()
 
 
-@step(2, is_slow=True)
-def fill_disk(world):
-    """The node runs with a reserve that is larger than the free space, until it has compacted what it can."""
+@step(2, is_slow=True, topic=_TOPICS)
+def fill_disk(world, topic):
+    """The node runs with a reserve that is larger than the free space, until it has compacted the topic."""
     site = world.site
-    require(site.node_count == 1)
-
-    def obsolete_rows():
-        for topic in world.topics.values():
-            world.observe(topic)
-        return [record.row for topic in world.topics.values() for record in topic.obsolete_records()]
-
-    require(obsolete_rows())
+    require(site.node_count == 1 and topic.is_compacted and topic.segment_bytes == TINY_SEGMENT_BYTES)
+    records = new_records(world, topic, "BBBBBB")  # more than a segment, because the active one is not compacted
+    for record in records:
+        WRITERS["sdk"](site, topic, [record], "plain")
+    topic.store(records)
     reserve_bytes = 2 * shutil.disk_usage(site.cluster.data_folder).free  # with far more, compaction would lack room
     settings = {"log.min.free.bytes": str(reserve_bytes), "log.cleaner.backoff.ms": "100"}
     with patch.dict(site.cluster.layout.broker_config, settings):
         site.cluster.restart(1, timeout_s=WAIT_S)
-    wait_until(lambda: not obsolete_rows(), "full disk", lambda: f"it keeps {obsolete_rows()}")
+
+    def is_compacted():
+        world.observe(topic)
+        return not records[0].is_present
+
+    wait_until(is_compacted, "full disk", lambda: f"{topic.name} keeps {records[0].row}")
     restart(world, "stop")
 
 

@@ -10,7 +10,7 @@ RECOVERIES = {
     "stop": "restart stop",
     "kill": "restart kill",
     "kill in a transaction": "begin a Ab commit\nrestart kill",
-    "full disk": "fill_disk",
+    "full disk": "fill_disk b",
     "restore": "restore",
     "restore of a second backup": "back_up\nwrite a E\nwrite b eA\nadvance hours\nrestore",
     "restore of topics": "restore_topic a\nrestore_topic b",

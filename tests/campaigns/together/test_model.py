@@ -8,7 +8,7 @@ STARTS = {0: 0}
 
 
 def topic_with(policy, *pairs):
-    topic = Topic("a", 1, policy, first_id=0)
+    topic = Topic("a", 1, policy, segment_bytes=500, first_id=0)
     topic.store([Record(offset, key, value, partition=0, offset=offset) for offset, (key, value) in enumerate(pairs)])
     topic.allow_deletions(now=0)
     return topic

@@ -79,7 +79,7 @@ class World:
     def create_topic(self, name, partition_count=1, policy="delete", segment_bytes=TINY_SEGMENT_BYTES):
         settings = _TOPIC_SETTINGS | {"cleanup.policy": policy, "segment.bytes": str(segment_bytes)}
         self.site.admin.create_topics([NewTopic(name, partition_count, self.site.node_count, topic_configs=settings)])
-        self.topics[name] = Topic(name, partition_count, policy, next(self.numbers))
+        self.topics[name] = Topic(name, partition_count, policy, segment_bytes, next(self.numbers))
         self.site.settle()
         return self.topics[name]
 
@@ -196,6 +196,6 @@ class World:
         """After a copy, an upsert that may have missed a tombstone stops because of the length of its pause. Moved time
         does not lengthen that, so it gets its new table here.
         """
-        topic.forget_ages(self.now)
+        topic.note_copy(self.now)
         if topic.may_lack_tombstones():
             self.tables.pop((topic, True), None)
