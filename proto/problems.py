@@ -109,7 +109,7 @@ _FAULTS: Final = {
     ProblemKind.BUCKET_AHEAD: Urgency(
         CRITICAL,
         "reference/problems.md#the-bucket-is-ahead-of-the-cluster",
-        "Stop all nodes. Then restore the cluster, or give up the newer records.",
+        "Restore the newer records, or give them up with the command that the message names.",
     ),
     ProblemKind.SWEEP_FAILS: Urgency(
         WARNING, "reference/problems.md#old-objects-are-not-deleted", "Let the keys list and delete all objects."

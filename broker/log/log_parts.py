@@ -29,6 +29,7 @@ class Shortening(NamedTuple):
     reason: str  # a clause about the log
     drops_records: bool = False  # recovery has truncated more than a half-written batch
     uncertain_from: int | None = None  # a leader must confirm the records from here on, whatever the checkpoint says
+    dropped: range = range(0)  # the offsets that recovery has truncated, if that is reported as a loss
 
 
 class LogParts(NamedTuple):

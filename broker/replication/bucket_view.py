@@ -32,6 +32,12 @@ class BucketView:
         """The end of the records that the bucket has, or 0 if the partition is not tiered."""
         self.history: History | None = None
         """Reads records from the bucket. None if this broker has no bucket."""
+        self.write_refusal = ""
+        """Why clients may not append: the bucket has records that this leader lacks. Otherwise it is empty."""
+
+    def refuse_writes(self, reason: str) -> None:
+        """Refuses the appends of clients with this reason; "" accepts them again."""
+        self.write_refusal = reason
 
     def attach(self, history: History) -> None:
         """Lets this replica read from the bucket."""

@@ -63,8 +63,8 @@ async def append_copy(
     partition, leader = leading
     if not partition.config.klamm_copy_of:
         raise PolicyViolationError(f"the topic {name.topic!r} is not a copy: it lacks the setting {COPY_OF}")
-    if replicas.partitions.write_refusal:
-        raise PolicyViolationError(replicas.partitions.write_refusal)
+    if reason := replicas.partitions.write_refusal or partition.bucket.write_refusal:
+        raise PolicyViolationError(reason)
     if leader.state.under_min_isr:
         raise error_for(ErrorCode.NOT_ENOUGH_REPLICAS)
     jumps = 0 <= request.expected_end < request.start_offset

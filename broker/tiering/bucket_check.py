@@ -11,7 +11,7 @@ Nodes that start from older copies of their folders find their marker, but would
 a broker first lists the restore points. The number of each was claimed in the metadata before its upload, and if the
 metadata lack such a claim, they went back. The broker then leaves the bucket alone and refuses its producers' records,
 until `klamm recover` has begun a new history. No broker claims a number in that time, so a restart finds the same.
-It does the same if it leads a log that lacks records of the newest restore point (`older_logs.py`).
+If only single logs went back, only their partitions wait (`older_logs.py`).
 """
 
 import asyncio
@@ -30,7 +30,6 @@ from ..bucket.bucket import WAS_REPLACED, Bucket
 from ..bucket.round_objects import MARKERS, RESTORE_POINTS, decode, restore_point_names, restore_point_of_tail
 from ..bucket.store import BucketError, MissingObjectError, UnreadableObjectError
 from ..membership.metadata_follower import MetadataFollower
-from ..replication.leader_replica import PartitionKey
 from ..replication.partitions import Partitions
 from ..replication.streams.command_sender import Submit
 from .older_logs import OlderLogs
@@ -54,8 +53,8 @@ _WENT_BACK: Final = "the bucket has a newer state of this cluster than its nodes
 _WENT_BACK_MESSAGE: Final = (
     "The bucket has a newer state of this cluster, so the nodes have started from older copies of their folders. The "
     "broker refuses writes, and leaves the bucket alone. To keep the newer records, stop all nodes and run "
-    "`klamm restore` with the bucket's URL and empty folders. To give those records up and go on from the older "
-    "state, stop all nodes and run `klamm recover`."
+    "`klamm restore BUCKET_URL --config FILE` with empty folders. To give those records up and go on from the older "
+    "state, stop all nodes and run `klamm recover`, on a server with --config FILE."
 )
 _UNCHECKED: Final = " It accepts writes, although it has not checked that its folders are no older copies."
 
@@ -73,6 +72,7 @@ class BucketCheck:
         broker_epoch: Callable[[], BrokerEpoch],
         metadata: MetadataFollower,
         submit: Submit,
+        older_logs: OlderLogs,
     ) -> None:
         self._bucket = bucket
         self._partitions = partitions
@@ -87,7 +87,7 @@ class BucketCheck:
         self._first_probe = ""  # its key, until it is proposed as the marker
         self._reported = ""
         self._went_back_in: int | None = None  # the offset of the last recovery when the bucket was found to be ahead
-        self._older_logs: OlderLogs | None = None  # None until the newest restore point was read
+        self._older_logs = older_logs
         bucket.refusal = _NOT_CHECKED
         bucket.was_checked.clear()
 
@@ -112,9 +112,8 @@ class BucketCheck:
         bucket = self._bucket
         marker = self._metadata.image.bucket_marker
         bucket.marker = marker
+        self._older_logs.compare_all()
         await self._step("read", bucket.read_marker())
-        if self._older_logs is not None:
-            self._older_logs.compare_all()
         self._require_no_older_state()
         is_new = not marker and not self._metadata.image.restore_point_number
         if is_new and not self._first_probe:  # before the listing, as SeaweedFS creates a bucket at its first put
@@ -122,17 +121,15 @@ class BucketCheck:
         if bucket.refusal:
             keys = await self._list(bucket.prefix + RESTORE_POINTS)
             await self.require_current(keys)
-            if self._older_logs is None:
-                self._older_logs = OlderLogs(self._partitions, await self._newest_restore_point(keys))
-                self._older_logs.compare_all()
-            self._require_no_older_state()
+            if not self._older_logs.is_compared:
+                self._older_logs.take_restore_point(await self._newest_restore_point(keys))
         if not marker.startswith(bucket.prefix):
             probe = self._first_probe or await self._put_probe()
             self._first_probe = ""
             await self._commit_marker(probe, replaces=marker)
             bucket.marker = self._metadata.image.bucket_marker
             await self._step("read", bucket.read_marker())
-        self._require_no_older_state()  # a leadership may have begun meanwhile
+        self._require_no_older_state()  # a sweep may have found that meanwhile
         bucket.refusal = ""
         bucket.was_checked.set()
 
@@ -152,8 +149,7 @@ class BucketCheck:
 
     @property
     def _went_back(self) -> bool:
-        has_older_logs = self._older_logs is not None and bool(self._older_logs.lacking)
-        return has_older_logs or self._went_back_in == self._metadata.image.recovery.offset
+        return self._went_back_in == self._metadata.image.recovery.offset
 
     def _require_no_older_state(self) -> None:
         if self._went_back:
@@ -161,19 +157,12 @@ class BucketCheck:
             self._report(_WENT_BACK)
             raise BucketError(_WENT_BACK)
 
-    def leadership_began(self, key: PartitionKey) -> None:
-        """Compares a log with the newest restore point, before it takes records."""
-        if self._older_logs is not None:
-            self._older_logs.compare(key)
-            with suppress(BucketError):
-                self._require_no_older_state()
-
     def require_compared(self) -> None:
         """Checks that this broker's logs may be part of a new restore point, which would replace the older ones.
 
-        :raises BucketError: they went back, or that is not known yet.
+        :raises BucketError: the metadata went back, or the logs are not compared yet.
         """
-        if self._older_logs is None or self._went_back:
+        if not self._older_logs.is_compared or self._went_back:
             raise BucketError(self._bucket.refusal or _NOT_CHECKED)
 
     def report_unchecked(self) -> None:
@@ -272,7 +261,7 @@ class BucketCheck:
     def _report(self, reason: str) -> None:
         write_refusal = ""
         message = f"The broker cannot use its bucket ({reason}). Its disks keep what it cannot upload."
-        if self._older_logs is None and self._metadata.image.restore_point_number:
+        if not self._older_logs.is_compared and self._metadata.image.restore_point_number:
             message += _UNCHECKED
         finding = Finding(ProblemKind.BUCKET_UNAVAILABLE, message)
         if self._bucket.is_replaced:

@@ -37,6 +37,7 @@ from ..replication.partitions import Partitions
 from ..transactions.coordinator import TransactionCoordinator
 from ..transactions.metadata import TransactionState
 from ..transactions.records import parse_metadata
+from .holding_back import OLDER_LOG
 from .uploader import Uploader
 
 BACKLOG_BYTES_MAX: Final = 2 * OBJECT_BYTES
@@ -68,6 +69,13 @@ class Cuts(LeaderCuts):
         super().__init__(partitions, metadata, transactions)
         self._bucket = bucket
         self._uploaders = uploaders
+
+    @override
+    async def _prepare(self, request: RoundRequest) -> RoundResponse:
+        response = await super()._prepare(request)
+        older = (partition for partition in self._led() if partition.bucket.write_refusal)
+        response.obstacles.extend(obstacle(str(partition), OLDER_LOG) for partition in older)
+        return response
 
     @override
     async def _use_cut(self, cut: Cut, request: RoundRequest) -> RoundResponse:

@@ -21,7 +21,7 @@ Groups may have consumed more of a partition than the restore point has. A resto
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from ...cluster.delay_topics import target_of
 from ...cluster.group_settings import DEAD_LETTER_TOPIC
@@ -32,6 +32,9 @@ from ...proto.rounds_pb2 import QueueProgress, Round, RoundPartition, Tail, Tied
 from ..bucket.round_objects import decode_tail
 from ..bucket.store import Store
 from ..replication.leader_replica import PartitionKey
+
+OLDER_LOG: Final = "lacks records that the bucket has"
+"""Ends the reason for holding back such a partition. Later starts read it in the restore point (`older_logs.py`)."""
 
 
 class EarlierRestorePoint(NamedTuple):
@@ -47,6 +50,22 @@ def topic_of(name: str) -> str:
 
 def names_in(sets: Iterable[TiedPartitions]) -> set[str]:
     return {name for tied in sets for name in tied.names}
+
+
+def has_older_log(tied: TiedPartitions) -> bool:
+    return tied.reason.endswith(OLDER_LOG)
+
+
+def older_logs_first(obstacles: Sequence[TiedPartitions], earlier: Round) -> list[TiedPartitions]:
+    """Returns the obstacles so that an older log stays the reason, even while its partition has no leader."""
+    obstructed = names_in(obstacles)
+    lasting = [
+        TiedPartitions(names=[name], reason=tied.reason)
+        for tied in filter(has_older_log, earlier.held_back)
+        for name in tied.names
+        if name in obstructed
+    ]
+    return sorted([*obstacles, *lasting], key=has_older_log, reverse=True)
 
 
 def entries_of(state: Round) -> dict[PartitionKey, RoundPartition]:

@@ -65,6 +65,7 @@ from .holding_back import (
     entries_of,
     held_back_pieces,
     names_in,
+    older_logs_first,
     queue_followers,
     repeat_held_back,
     topic_of,
@@ -442,6 +443,7 @@ class RestorePoints:
             state.tails.extend(before.tails)
         if obstacles:
             ties = ties or await self._list_ties(image, cut, obstacles)
+            obstacles = older_logs_first(obstacles, ties.earlier.state)
             state.held_back.extend(with_tied(obstacles, ties.sets, ties.followers))
             _check_obstacles(state.held_back, cut)
             image = repeat_held_back(state, image, ties.earlier)

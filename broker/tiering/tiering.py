@@ -49,6 +49,7 @@ from ..transactions.coordinator import TransactionCoordinator
 from .bucket_check import BucketCheck
 from .cuts import Cuts
 from .inventory import Inventory
+from .older_logs import OlderLogs
 from .restore_points import RestorePoints
 from .rules import Backlog, is_upload_due
 from .sweep import Sweeper
@@ -111,7 +112,8 @@ class Tiering:
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._review_ms = 0
         self._scrub_ms = clock.monotonic_ms() + _SCRUB_MS
-        self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit)
+        self._older_logs = OlderLogs(self._partitions, replicas.log_dirs)
+        self._check = BucketCheck(bucket, self._partitions, broker_epoch, metadata, submit, self._older_logs)
         self._sweeper = Sweeper(
             bucket, lambda: self.backup_retention_ms, lambda: self._partitions.image, self._check.require_current, clock
         )
@@ -159,10 +161,11 @@ class Tiering:
             lambda: self.recovery.offset,
         )
         partition.bucket.attach(history)
+        self._older_logs.replica_created(partition)
 
     def leadership_began(self, partition: Partition) -> None:
-        """Checks that the log has not gone back."""
-        self._check.leadership_began(partition.key)
+        """Checks that the log has not gone back, before it takes records."""
+        self._older_logs.compare(partition.key)
 
     async def _take_part_in_restore_point(self, request: ForwardedRequest, context: object) -> ForwardedResponse:
         if request.round.step == RoundRequest.PREPARE:
@@ -259,7 +262,7 @@ class Tiering:
         uploader = self.uploaders[partition]
         if is_review:
             uploader.is_review_due = True
-        if uploader.has_work():
+        if not partition.bucket.write_refusal and uploader.has_work():
             self._start(uploader, uploader.run)
         if leader.wants_producers:
             self._start(leader, uploader.prepare_producers)
@@ -284,6 +287,8 @@ class Tiering:
         self, partition: Partition, leader: LeaderReplica, old: RemoteLogRecord, new: RemoteLogRecord
     ) -> ErrorCode:
         """Asks the controllers to replace `old` by `new`, and waits until this broker's metadata show the outcome."""
+        if partition.bucket.write_refusal:  # an upload may have begun before the log was compared
+            return ErrorCode.POLICY_VIOLATION
         command = CommitRemoteLogCommand(
             broker_id=self._partitions.broker_id,
             broker_epoch=self._broker_epoch(),

@@ -250,8 +250,8 @@ _STORIES: Final = {
     ),
     "bucket_ahead": _Story(
         "bad",
-        "{who} has found a newer state of the cluster in the bucket",
-        "The nodes have started from older folders. Writes are refused, and the bucket is left as it is.",
+        "{who} has found a newer state in the bucket than it has",
+        "The affected partitions refuse writes, and the bucket keeps their newer records.",
         "waiting",
         "{who} uses the bucket again",
     ),

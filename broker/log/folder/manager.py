@@ -121,6 +121,8 @@ class LogManager:
         """Shows after a kill that no log has lost data, unless one had failed."""
         self.previous_broker_epoch = previous_broker_epoch
         """The broker epoch at the last clean stop; None if the last stop was not clean (KIP-966)."""
+        self.clean_stop_epoch: Final = previous_broker_epoch
+        """The same, but it stays if the start finds that logs are short."""
         self.killed_broker_epoch = killed_broker_epoch
         """The broker epoch of the last process if it did not stop cleanly, but no acknowledged record is missing: the
         machine has kept running, or the process had synced all that it acknowledged.

@@ -71,6 +71,11 @@ def find_short_logs(
     return short_logs
 
 
+def dropped_offsets(log: PartitionLog) -> range:
+    """Returns the offsets that this start has truncated, and reports as a loss."""
+    return range(0) if log.shortening is None else log.shortening.dropped
+
+
 def certain_end_offset(log: PartitionLog, known: CheckpointedOffsets) -> Offset:
     """Returns up to where the checkpoint's high watermark applies to this log. A leader must confirm what follows."""
     uncertain_from = None if log.shortening is None else log.shortening.uncertain_from

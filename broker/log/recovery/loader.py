@@ -488,12 +488,17 @@ class LogLoader:
         )
         is_torn = scanned.end_offset <= end_offset and not any(later.size for later in dropped)
         is_torn = is_torn and self._is_torn(segment, position)
+        reached = max(self._end_offset, self._segments[-1].base_offset)
         if not is_torn and self._set_aside is not None:
-            reached = max(self._end_offset, self._segments[-1].base_offset)
             self._set_aside(self._place, Tail(self._segments[index:], position, end_offset, reached))
         self._shorten(
             f"it was truncated at offset {end_offset} ({reason})", drops_records=not is_torn, may_be_unsynced=is_torn
         )
+        committed = self._last_run.committed or 0
+        if self._shortening is not None and (not is_torn or committed > end_offset):
+            counted_to, is_complete = self._recovery.scan_of(segment, None).count_offsets(position, end_offset)
+            dropped_to = max(reached, counted_to, 0 if is_complete else committed)
+            self._shortening = self._shortening._replace(dropped=range(end_offset, dropped_to))
         self._remove(dropped)
         del self._segments[index + 1 :]
         if position < segment.size:

@@ -204,6 +204,22 @@ class SegmentScan:
             position += header.size_bytes
             expected = header.next_offset
 
+    def count_offsets(self, position: int, offset: int) -> tuple[int, bool]:
+        """Returns how far the batches from `position` on reach by their headers, and whether those lead to the end of
+        the file. `offset` is where the first one begins.
+
+        A header counts if two of its fields confirm each other. Of two numbers of records, the lower one does.
+        """
+        while (header := self._header(position)) is not None:
+            counts = {header.last_offset_delta + 1, header.record_count}
+            if header.base_offset != offset and (len(counts) > 1 or header.magic != MAGIC_V2):
+                return offset, False
+            offset += min((count for count in counts if count > 0), default=1)
+            if not HEADER_SIZE <= header.size_bytes <= self._size - position:
+                return offset, False
+            position += header.size_bytes
+        return offset, position == self._size
+
     def has_read_errors_outside(self, ranges: Sequence[DamagedRange]) -> bool:
         """Returns True if `read` has met an unreadable sector outside of these ranges, or has given up early."""
         spans = [(damaged.position // SECTOR_BYTES, (damaged.end_position - 1) // SECTOR_BYTES) for damaged in ranges]
