@@ -14,7 +14,7 @@ from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
 from ..log.partition_log import PartitionLog
-from ..log.upkeep.compaction.log_cleaner import LogCleaner
+from ..log.upkeep.compaction.log_cleaner import LogCleaner, lacking_space
 from ..log.views.compaction import compaction_marks
 
 DELAY_SECONDS_MAX: Final = 15 * 60
@@ -93,17 +93,6 @@ class CompactionWatch:
             for key, log in manager.logs.items()
             if log.config.compacted
         ]
-
-
-def lacking_space(log: PartitionLog) -> int:
-    """Returns the free space with which the compaction of this log would succeed, or 0 if it does not wait for any."""
-    size_bytes = max(log.compaction.needed_bytes, default=0)
-    if not size_bytes or not log.config.compacted or size_bytes <= log.disk.spare_bytes:
-        return 0
-    # The margin is for the indexes, and for the reserve, which grows with the disk. Two digits keep the text steady.
-    size_bytes = (size_bytes + log.disk.kept_bytes) * 21 // 20
-    step: int = 10 ** max(len(str(size_bytes)) - 2, 0)
-    return -(-size_bytes // step) * step
 
 
 def _due_up_to(cleaner: LogCleaner, key: TopicIdPartition, log: PartitionLog) -> int | None:

@@ -12,8 +12,8 @@ from ...proto.problems_pb2 import ProblemKind
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.manager import LogManager
 from ..log.log_config import LogConfig
+from ..log.upkeep.compaction.log_cleaner import lacking_space
 from ..log.upkeep.deleted_front import bytes_on_disk
-from .compaction_watch import lacking_space
 
 _REASON_LENGTH_MAX: Final = 150
 _DISK_PROBLEMS: Final = (

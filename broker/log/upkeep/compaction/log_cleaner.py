@@ -459,6 +459,17 @@ class LogCleaner:
         return cleaned
 
 
+def lacking_space(log: PartitionLog) -> int:
+    """Returns the free space with which the compaction of this log would succeed, or 0 if it does not wait for any."""
+    size_bytes = max(log.compaction.needed_bytes, default=0)
+    if not size_bytes or not log.config.compacted or size_bytes <= log.disk.spare_bytes:
+        return 0
+    # The margin is for the indexes, and for the reserve, which grows with the disk. Two digits keep the text steady.
+    size_bytes = (size_bytes + log.disk.kept_bytes) * 21 // 20
+    step: int = 10 ** max(len(str(size_bytes)) - 2, 0)
+    return -(-size_bytes // step) * step
+
+
 async def _swap_in(log: PartitionLog, old: list[Segment], new: Segment, truncations: int) -> bool:
     """Replaces the segments `old` by `new`, which was made from them when `log.truncations` had this value. Returns
     False if the log has changed so that `new` no longer fits, or is no longer compacted.
