@@ -16,7 +16,17 @@ from confluent_kafka.schema_registry.avro import AvroSerializer
 from harness.plain_records import PlainClient
 from harness.samples import KAFKA_SERVERS, run_python, run_shell, sample
 from harness.waiting import PROMPT_MS, WAIT_MS, wait_for
-from klamm.client import Admin, AsyncProducer, ConfigResource, KafkaError, NewTopic, Producer, ShareConsumer
+from klamm.client import (
+    Admin,
+    AsyncProducer,
+    ConfigResource,
+    Consumer,
+    KafkaError,
+    NewTopic,
+    Producer,
+    ShareConsumer,
+    TopicPartition,
+)
 from klamm.deploy.local import LocalCluster
 from klamm.proto import records_pb2 as pb
 from klamm.proto.errors import (
@@ -66,6 +76,11 @@ def test_records_arrive_when_they_are_due_in_real_and_in_moved_time(klamm: Kit, 
 @pytest.mark.job("main-paths")
 @pytest.mark.rules("D5")
 def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm: Kit) -> None:
+    def end_offset() -> int:
+        with Consumer() as consumer:
+            (offset,) = consumer.end_offsets([TopicPartition("mails", 0)]).values()
+        return offset
+
     queue, audit = klamm.queue("mailers", "mails", attempts=3, backoff_s=600), klamm.queue("audit", "mails")
     klamm.topic("mails").seed(["ann"])
     with ShareConsumer("mails", group_id="mailers", consumer_timeout_ms=WAIT_MS) as worker:
@@ -73,7 +88,7 @@ def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm:
             (job := next(worker)).release(delay=timedelta(days=367))
         job.release(delay=timedelta(days=2)).get()
         klamm.time.advance(hours=47)
-        assert len(klamm.topic("mails").records()) == 1
+        assert end_offset() == 1
         klamm.time.advance(hours=1)
         job = next(worker)
         assert job.delivery_count == 1
@@ -93,7 +108,8 @@ def test_released_jobs_wait_in_the_ladder_and_return_to_their_group_alone(klamm:
     with ShareConsumer("mails", group_id="audit", consumer_timeout_ms=WAIT_MS) as worker:
         next(worker).accept()
         audit.wait_drained()
-    assert len(klamm.topic("mails").records()) == 4
+    assert end_offset() == 4
+    assert len(klamm.topic("mails").records()) == 1
 
 
 def test_a_worker_cannot_delay_a_job_of_a_topic_without_a_ladder(klamm: Kit) -> None:

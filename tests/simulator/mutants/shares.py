@@ -41,7 +41,7 @@ MUTANTS: Final = (
         "Under read_committed, the leader delivers the records of aborted transactions.",
         "Members do not filter them, as other consumers do.",
         ("S1",),
-        rewrite(share_reader, "_deliverable", (" and not is_aborted", "")),
+        rewrite(share_reader, "_deliverable", ("is_aborted=is_aborted", "is_aborted=False")),
     ),
     _mutant(
         "whole_batches_pass_the_lock_limit",
