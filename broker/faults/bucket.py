@@ -14,7 +14,7 @@ from ...proto.records.batch import Buffer
 from ..bucket.downloading import Downloading
 from ..bucket.objects import Name
 from ..bucket.store import BucketError, Listed, Store
-from ..log.upkeep.retention import SegmentAge
+from ..log.segments.segment_age import SegmentAge
 from ..log.views.layout import active_base_offset
 from ..replication.partition import Partition
 from ..replication.replica_manager import ReplicaManager
@@ -131,7 +131,7 @@ class BucketCommands:
                 partition.leader.advance_log_start_to(Offset(min(end, partition.bucket.uploaded_below)))
             waiting.append(f"{partition}: {reason}")
         if not waiting:
-            await self._replicas.log_dirs.apply_retention()
+            await self._replicas.log_dirs.delete_segments()
         return waiting
 
     def upload(self, partition: Partition, end: int) -> str | None:

@@ -57,7 +57,7 @@ class FaultInjection:
             groups=components.groups,
             transactions=components.transactions.coordinator,
             share_manager=components.share_manager,
-            job_retention=components.job_retention,
+            job_holds=components.job_holds,
             tombstone_holds=components.tombstone_holds,
             movers=components.movers,
             is_connected=components.is_connected,

@@ -1,6 +1,6 @@
 """The part of a topic's configuration that its logs need. Pure."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from ...cluster.topic_config import TopicConfig
@@ -18,8 +18,6 @@ class LogConfig:
     segment_ms: int = 7 * _DAY_MS
     segment_index_bytes: int = 10 * 1024 * 1024
     index_interval_bytes: int = 4096
-    retention_ms: int | None = 7 * _DAY_MS
-    retention_bytes: int | None = None
     flush_messages: int | None = None
     syncs_markers: bool = False
     flush_ms: int | None = None
@@ -29,9 +27,8 @@ class LogConfig:
     min_cleanable_dirty_ratio: float = 0.5
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int | None = None
-    holds_delayed_records: bool = False  # an inbox or a ladder, whose log start says which records were moved
-    keeps_jobs: bool = False  # retention_ms applies only to the records that all queues have finished
-    is_tiered: bool = False  # the two retentions are the local ones, and apply only to what the bucket has
+    # Clients can still read the records below the log start elsewhere, so their retries must be recognized (rule 17).
+    keeps_old_producers: bool = False
     is_known: bool = True  # False: the topic's settings are not known yet, so nothing may be deleted
 
     @classmethod
@@ -41,16 +38,11 @@ class LogConfig:
         segment_ms = topic_config.segment_ms
         if topic_config.compacted:  # the active segment is never compacted, so its age is limited
             segment_ms = min(segment_ms, max_lag_ms)
-        kept_ms = topic_config.kept_on_disk_ms
-        kept_bytes = topic_config.kept_on_disk_bytes
-        drops = topic_config.has_retention or topic_config.tiered  # without retention, the bucket keeps everything
         return cls(
             segment_bytes=topic_config.segment_bytes_max,
             segment_ms=segment_ms,
             segment_index_bytes=topic_config.segment_index_bytes,
             index_interval_bytes=topic_config.index_interval_bytes,
-            retention_ms=kept_ms if drops and kept_ms >= 0 else None,
-            retention_bytes=kept_bytes if drops and kept_bytes >= 0 else None,
             flush_messages=None if topic_config.flush_messages > _NEVER else topic_config.flush_messages,
             syncs_markers=topic_config.syncs_markers,
             flush_ms=None if topic_config.flush_ms > _NEVER else topic_config.flush_ms,
@@ -60,16 +52,9 @@ class LogConfig:
             min_cleanable_dirty_ratio=topic_config.min_cleanable_dirty_ratio,
             min_compaction_lag_ms=topic_config.min_compaction_lag_ms,
             max_compaction_lag_ms=None if max_lag_ms > _NEVER else max_lag_ms,
-            holds_delayed_records=bool(topic_config.delay_topic_id),
-            keeps_jobs=topic_config.klamm_keeps_jobs and not topic_config.tiered,
-            is_tiered=topic_config.tiered,
+            keeps_old_producers=topic_config.tiered,
         )
 
-    @classmethod
-    def of_both_tiers(cls, topic_config: TopicConfig) -> LogConfig:
-        """Returns a copy with the retentions of the whole partition, instead of those of the disk."""
-        return cls.from_topic_config(replace(topic_config, remote_storage_enable=False))
 
-
-UNKNOWN_CONFIG: Final = LogConfig(retention_ms=None, is_known=False)
+UNKNOWN_CONFIG: Final = LogConfig(is_known=False)
 """For a log that was found at the start, until the metadata have the settings of its topic."""

@@ -13,13 +13,11 @@ from .storage.log_events import LogEvent
 class ReplicaLimits(NamedTuple):
     """What a replica allows the upkeep of its log. The defaults allow nothing."""
 
-    is_leader: bool = False  # only then retention moves the log start (rule 36)
-    uploaded_below: Offset = Offset(0)  # in a tiered topic, retention deletes only what the bucket has (rule B1)
     removable_below: int = 0  # all replicas are compacted up to here, so tombstones and markers may go (rule 41)
     is_being_repaired: bool = False  # until a repair has done its last write
 
 
-UNREPLICATED: Final = ReplicaLimits(is_leader=True, removable_below=NO_LIMIT)
+UNREPLICATED: Final = ReplicaLimits(removable_below=NO_LIMIT)
 """For the logs of a directory that no broker serves."""
 
 type LimitsOf = Callable[[TopicIdPartition], ReplicaLimits]

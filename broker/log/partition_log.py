@@ -469,6 +469,17 @@ class PartitionLog:
         """
         self._truncation.restart_at(offset, self.config)
 
+    def delete_below(self, offset: Offset, *, due_ms: int = 0) -> bool:
+        """Deletes the records below `offset` on a leader, and notes why (rule 36); see `advance_log_start_to`.
+
+        :param due_ms: the time at which the records were too old, or 0 if the deletion does not depend on a clock
+        """
+        if due_ms:
+            self.state.deleted_by_age(due_ms)
+        elif offset >= self.offsets.start:
+            self.state.deleted_regardless_of_age()
+        return self.advance_log_start_to(offset)
+
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
         """Hides all records below `offset`, and returns True if the log start has moved.
 
@@ -563,7 +574,7 @@ class PartitionLog:
             self.sync(then)
 
     def update_config(self, config: LogConfig) -> None:
-        """Applies a new configuration, beginning with the next append and the next retention run."""
+        """Applies a new configuration, beginning with the next append."""
         self.config = config
         self.unsynced.configure(config)
         self.storage.events.configured(self.topic_partition, flushes_by_time=config.flush_ms is not None)

@@ -125,7 +125,8 @@ class BrokerChecks:
         self.problems.update("syncs", check_syncs(self._config, image))
 
     def _check_log_dirs(self) -> Iterable[Finding]:
-        return check_log_dirs(self._log_dirs)
+        image = self._partitions.image
+        return check_log_dirs(self._log_dirs, lambda name: image.topic_config(name, self._config.topic_defaults))
 
     def _check_disk_calls(self) -> Iterable[Finding]:
         if self._log_dirs.disk_calls.stuck_ms(self._partitions.clock.monotonic_ms()) > self._config.disk_hang_ms:

@@ -16,6 +16,7 @@ class ReplicaConfig:
     drops_unreachable_followers: bool = True  # False: a follower behind a broken link also gets all of the lag time
     topic_defaults: Mapping[str, str] = field(default_factory=dict)  # from the broker's file, with its names for them
     tick_ms: int = 500
+    retention_check_interval_ms: int = 300_000
     validates_records: bool = True
     timeout_factor: float = 1.0  # see NodeNetwork
     high_watermark_delay_ms: int = HIGH_WATERMARK_DELAY_MS  # until followers hear of it without new records

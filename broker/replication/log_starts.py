@@ -3,6 +3,7 @@
 from collections.abc import Callable, Container, Mapping
 from typing import Final
 
+from ...cluster.topic_config import TopicConfig
 from ...proto.identifiers import BrokerEpoch, BrokerId, Offset
 from ..log.partition_log import PartitionLog
 from .rules.leader import LeaderState
@@ -14,14 +15,19 @@ _JOIN_WAIT_MS: Final = 2_000
 class LogStarts:
     """One per leader epoch."""
 
-    def __init__(self, log: PartitionLog, timeout_factor: float) -> None:
+    def __init__(self, log: PartitionLog, config: TopicConfig, timeout_factor: float) -> None:
         self._log = log
+        self._config = config
         self._join_wait_ms = int(_JOIN_WAIT_MS * timeout_factor)
         self.reported: Final[dict[BrokerId, Offset]] = {}  # by the followers
         self.listeners: Final[dict[Callable[[], None], None]] = {}  # called when the low watermark may have moved
         # The followers that need only the log start to join the ISR, each with the time until which deletions wait for
         # it.
         self._joining: Final[dict[BrokerId, int]] = {}
+
+    def reconfigure(self, config: TopicConfig) -> None:
+        """Applies changed settings of the topic."""
+        self._config = config
 
     def low_watermark(self, state: LeaderState, active_brokers: Mapping[BrokerId, BrokerEpoch], now_ms: int) -> Offset:
         """Returns the lowest stored log start of the replicas that are alive or may be elected.
@@ -30,7 +36,7 @@ class LogStarts:
         join it count, so that a lagging replica does not hold up delayed records.
         """
         active: Container[BrokerId] = active_brokers
-        if self._log.config.holds_delayed_records and not state.under_min_isr:
+        if self._config.delay_topic_id and not state.under_min_isr:
             joining = {broker_id for broker_id, until_ms in self._joining.items() if now_ms < until_ms}
             active = state.isr.maximal | joining
         successors = state.possible_successors
@@ -50,8 +56,7 @@ class LogStarts:
         If the follower lacks it, deletions wait for this follower for a short time, so that it can catch up with a log
         start that keeps advancing.
         """
-        log = self._log
-        if log.config.is_tiered or self.reported.get(broker_id, 0) >= log.log_start_offset:
+        if self._config.tiered or self.reported.get(broker_id, 0) >= self._log.log_start_offset:
             return True
         self._joining.setdefault(broker_id, now_ms + self._join_wait_ms)
         return False

@@ -143,6 +143,11 @@ class Partition:
         return self.state.failure
 
     @property
+    def is_led(self) -> bool:
+        """True if this broker leads, and the log can still be changed."""
+        return self.leader is not None and self.log.failure is None and not self.log.closed
+
+    @property
     def is_half_emptied(self) -> bool:
         return self.state.is_half_emptied
 
@@ -198,6 +203,7 @@ class Partition:
         self.config = config
         self.log.update_config(LogConfig.from_topic_config(config))
         if self.leader is not None:
+            self.leader.log_starts.reconfigure(config)
             self.leader.flushed()  # flush.messages may have changed
         if self.leader is not None and self.leader_epoch == image.leader_epoch:
             self.leader.carry_out(self.leader.state.min_isr_changed(self._min_isr(), now_ms))
@@ -247,6 +253,7 @@ class Partition:
             topic=self.topic,
             topic_id_partition=self.topic_id_partition,
             log=self.log,
+            config=self.config,
             is_first=image.leader_epoch == image.first_leader_epoch,
             produces=produces,
         )
@@ -382,8 +389,7 @@ class Partition:
 
     def limits(self, *, is_being_repaired: bool = False) -> ReplicaLimits:
         """Returns what this replica allows the upkeep of its log."""
-        removable_below = self.compaction.removable_below()
-        return ReplicaLimits(self.leader is not None, self.bucket.uploaded_below, removable_below, is_being_repaired)
+        return ReplicaLimits(self.compaction.removable_below(), is_being_repaired)
 
     def wake_fetches(self) -> None:
         """Makes the waiting fetches read again."""

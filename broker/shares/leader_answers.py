@@ -7,9 +7,9 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
-from ..log.log_config import LogConfig
 from ..log.views.layout import estimated_bytes_from, first_stored_offset, newest_timestamp_near
 from ..replication.partition_request import LATEST_TIMESTAMP
+from ..replication.retention.rule import Limits
 from .authors import requester_for
 from .snapshot_codec import decode_snapshot
 from .state_requests import partition_of, progress_message
@@ -78,11 +78,11 @@ class LeaderAnswers:
         if replica is None or replica.leader is None:
             return False
         log = replica.log
-        config = LogConfig.of_both_tiers(replica.config) if log.config.is_tiered else log.config
-        if config.retention_bytes is not None and _has_bytes_from(replica, offset, config.retention_bytes // 2):
+        limits = Limits.of_partition(replica.config)
+        if limits.retention_bytes is not None and _has_bytes_from(replica, offset, limits.retention_bytes // 2):
             return True
-        retention_ms = config.retention_ms
-        if retention_ms is None or config.keeps_jobs:
+        retention_ms = limits.retention_ms
+        if retention_ms is None or replica.config.klamm_keeps_jobs:
             return False
         since_ms = self._manager.context.clock.wall_ms() - retention_ms // 2
         if replica.bucket.history is not None and replica.start_offset < log.log_start_offset:

@@ -1,1 +1,1 @@
-"""The background work of a broker that has a bucket: uploads, retention of both tiers, and the removal of objects."""
+"""The background work of a broker that has a bucket: uploads, backups, and the removal of objects."""

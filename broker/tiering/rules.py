@@ -1,4 +1,4 @@
-"""Decides when a partition's records are uploaded, which objects are merged, and what retention deletes. Pure."""
+"""Decides when a partition's records are uploaded, and which objects are merged. Pure."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -8,7 +8,7 @@ from ...cluster.topic_config import TopicConfig
 from ...proto.bucket_pb2 import RemoteObject
 from ...proto.identifiers import Offset
 from ..bucket.objects import BLOCKS_MAX, OBJECT_BYTES, end_of, records_bytes_of
-from ..log.upkeep.retention import SegmentAge, deletable_segments
+from ..log.segments.segment_age import SegmentAge
 
 WAIT_MS_MAX: Final = 3_600_000
 """The longest time that an upload is put off in order to collect more records for its object."""
@@ -96,33 +96,6 @@ def still_mergeable(objects: Sequence[RemoteObject]) -> list[RemoteObject]:
             break
         mergeable.append(entry)
     return mergeable[::-1]
-
-
-def retained_from(
-    config: TopicConfig,
-    objects: Sequence[RemoteObject],
-    rest_on_disk: Sequence[SegmentAge],
-    *,
-    now_ms: int | None,
-    high_watermark: Offset,
-    finished_below: int = 0,
-) -> int:
-    """Returns the offset below which retention.ms and retention.bytes delete a tiered partition's records, or 0.
-
-    `rest_on_disk` begins where the objects end, so each byte counts once. See `deletable_segments` for `now_ms` and
-    `finished_below`.
-    """
-    parts = [*ages_of(objects), *rest_on_disk]
-    count = deletable_segments(
-        parts,
-        now_ms=now_ms,
-        log_start_offset=Offset(0),
-        high_watermark=high_watermark,
-        retention_ms=config.retention_ms if config.has_retention and config.retention_ms >= 0 else None,
-        retention_bytes=config.retention_bytes if config.has_retention and config.retention_bytes >= 0 else None,
-        finished_below=finished_below if config.klamm_keeps_jobs else None,
-    )
-    return parts[count - 1].end_offset if count else 0
 
 
 def ages_of(objects: Sequence[RemoteObject]) -> list[SegmentAge]:

@@ -34,6 +34,7 @@ from ..bucket.downloading import Downloading
 from ..bucket.downloads import Downloads
 from ..bucket.history import History
 from ..bucket.store import BucketError, UnreadableObjectError
+from ..log.segments.segment_age import SegmentAge
 from ..log.storage.disk_gauge import DiskGauge
 from ..log.views.layout import gauge_of, segment_sizes
 from ..membership.metadata_follower import MetadataFollower
@@ -303,15 +304,13 @@ class Tiering:
             return ErrorCode.REQUEST_TIMED_OUT
         return ErrorCode.of(response.error_code)
 
-    def expired_below(self, partition: Partition, finished_below: Offset) -> Offset:
-        """See `Uploader.expired_below`."""
+    def ages(self, partition: Partition) -> list[SegmentAge]:
+        """See `Uploader.ages`."""
         uploader = self.uploaders.get(partition)
-        if uploader is None or uploader.leader is not partition.leader:
-            return Offset(0)
-        return uploader.expired_below(finished_below)
+        return [] if uploader is None or uploader.leader is not partition.leader else uploader.ages()
 
     async def commit_start(self, partition: Partition, offset: Offset) -> ErrorCode:
-        """Commits a new start offset, for DeleteRecords. It works even if the bucket is unreachable."""
+        """Commits a new start offset, for retention or DeleteRecords. It works even if the bucket is unreachable."""
         for _ in range(_COMMIT_ATTEMPTS):  # an upload may replace `old` first, and then this must be repeated
             if partition.leader is None:
                 return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -322,6 +321,8 @@ class Tiering:
             error_code = await self.commit(partition, partition.leader, old, starting_at(old, offset))
             if error_code is not ErrorCode.INVALID_UPDATE_VERSION:
                 break
+        if not error_code and (uploader := self.uploaders.get(partition)) is not None:
+            uploader.is_review_due = True  # the record still counts the size of the deleted objects
         if error_code is ErrorCode.FENCED_LEADER_EPOCH:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         return ErrorCode.REQUEST_TIMED_OUT if error_code else ErrorCode.NONE

@@ -11,7 +11,7 @@ response is lost, the next step sees the outcome in the metadata.
     a compacted log is less than half the size of its objects    new objects for the whole log
     old objects hold records that compaction has removed         the same, once per remote.log.backup.retention.ms
     remote.storage.enable was set                                the tiered flag, with the log's start offset
-    retention or DeleteRecords has deleted records               a later start offset
+    retention or DeleteRecords has deleted records               the objects that are left
     records are due for an upload (`rules.py`)                   one more object, which may replace small ones
 """
 
@@ -25,7 +25,6 @@ from ...base.clock import Clock
 from ...cluster.features import MERGED_OBJECTS_VERSION
 from ...cluster.recovery import Recovery
 from ...cluster.remote_log import following, starting_at
-from ...node.clocks.confirmed_clock import confirmed_wall_ms
 from ...proto.bucket_pb2 import ObjectFooter, RemoteLogRecord, RemoteObject
 from ...proto.errors import ErrorCode, KafkaError, KafkaStorageError
 from ...proto.identifiers import Offset
@@ -36,16 +35,16 @@ from ..bucket.history import History
 from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, end_of, records_bytes_of
 from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
 from ..log.producers.producer_state import ProducerStates
-from ..log.upkeep.retention import SegmentAge
+from ..log.segments.segment_age import SegmentAge
 from ..log.views.compaction import compaction_marks
 from ..log.views.copy_source import LogChangedError, bytes_from, position_of, producers_at
-from ..log.views.integrity import may_be_damaged, repairable_from
+from ..log.views.integrity import may_be_damaged
 from ..log.views.layout import segment_ages, segment_end
 from ..log.views.log_start import deleted_below, has_lost_start
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
-from .rules import Backlog, is_upload_due, objects_to_merge, retained_from
+from .rules import Backlog, ages_of, is_upload_due, objects_to_merge
 from .stored_objects import StoredObjects
 
 logger = logging.getLogger(__name__)
@@ -99,7 +98,7 @@ class Uploader:
         self._log = partition.log
         self.partition: Final = partition
         self.leader: Final = leader
-        # Set periodically. The next run then also checks retention and other rare cases that need the object list.
+        # Set periodically. The next run then also checks the rare cases that need the object list.
         self.is_review_due = True
         self.is_flush_wanted = False  # upload all stable records, however few there are
         self.error = ""  # why the last step has failed
@@ -173,28 +172,24 @@ class Uploader:
         first, *later = segment_ages(log, offset)  # only the first one can be partly uploaded
         return [first._replace(size_bytes=max(first.size_bytes - self._backlog_position, 0)), *later]
 
-    def expired_below(self, finished_below: Offset) -> Offset:
-        """Returns where retention starts a tiered partition whose jobs are finished below this offset.
+    def ages(self) -> list[SegmentAge]:
+        """Returns the objects of a tiered partition, and then the rest of its log, so that each byte counts once.
 
-        It is 0 until the objects are listed, and known to continue the log.
+        It returns nothing until the objects are listed, and known to be continued by the log. Otherwise a log that
+        went back could give up the newer objects.
         """
         partition = self.partition
-        is_ready = partition.bucket.record.is_tiered and partition.bucket.is_continued
-        if not is_ready or partition.topic in self._host.recovery.unset_topics:
-            return Offset(0)
+        record = partition.bucket.record
+        bucket = self._host.bucket
+        if not (record.is_tiered and self.history.is_adopted) or partition.topic in self._host.recovery.unset_topics:
+            return []
+        is_continued = partition.bucket.is_continued and record.end_offset >= self._log.log_start_offset
+        if not is_continued or not bucket.was_checked.is_set() or bucket.refusal:
+            return []
         try:
-            objects = self.history.object_list().objects
+            return [*ages_of(self.history.object_list().objects), *self.rest_on_disk()]
         except Downloading, BucketError:  # `run` reports an error
-            return Offset(0)
-        start = retained_from(
-            partition.config,
-            objects,
-            self.rest_on_disk(),
-            now_ms=confirmed_wall_ms(self._host.clock),
-            high_watermark=Offset(min(partition.high_watermark, repairable_from(self._log))),
-            finished_below=finished_below,
-        )
-        return Offset(start)
+            return []
 
     # --- the steps -------------------------------------------------------------------------------------------
 
@@ -275,12 +270,8 @@ class Uploader:
             new = self._record(old, objects, max(start, old.start_offset))
             new.is_tiered = True
             return new
-        if old.is_tiered and self.is_review_due:
-            end = Offset(min(partition.high_watermark, repairable_from(log)))
-            now_ms = confirmed_wall_ms(self._host.clock)
-            start = retained_from(partition.config, objects, self.rest_on_disk(), now_ms=now_ms, high_watermark=end)
         new = self._record(old, objects, max(start, old.start_offset))
-        if new.size_bytes != old.size_bytes or (old.is_tiered and new.start_offset != old.start_offset):
+        if new.size_bytes != old.size_bytes:
             return new
 
         if not self._is_upload_due():

@@ -41,7 +41,7 @@ class Folder:
     def __init__(self, index_interval_bytes: int = 1) -> None:
         self.disk = FakeFileSystem()
         self.config = LogConfig(
-            index_interval_bytes=index_interval_bytes, retention_ms=None, compacted=True, min_cleanable_dirty_ratio=0.0
+            index_interval_bytes=index_interval_bytes, compacted=True, min_cleanable_dirty_ratio=0.0
         )
         self.time_ms = 1_000
         self.start()

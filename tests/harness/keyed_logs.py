@@ -23,7 +23,6 @@ COMPACTED = LogConfig(
     segment_bytes=600,
     index_interval_bytes=100,
     segment_index_bytes=4096,
-    retention_ms=None,
     compacted=True,
     min_cleanable_dirty_ratio=0.0,
 )

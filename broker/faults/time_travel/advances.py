@@ -5,16 +5,20 @@ afterwards. An advance therefore says what it applies to, and the age of a thing
 apply to it. Times are the wall clock, which all brokers of a test cluster share, in ms.
 """
 
+from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from ....proto.identifiers import Offset
 from ...log.log_config import LogConfig
-from ...log.upkeep.retention import SegmentAge, deletable_segments, newest_ms
+from ...log.segments.segment_age import SegmentAge, newest_ms
 
 type MemberKey = tuple[str, str]
 """Group id and member id."""
+
+_NEVER_DELETED: Final = Offset(2**63 - 1)
+"""An end offset that lies past every hold of retention."""
 
 
 class LogEnd(NamedTuple):
@@ -104,37 +108,30 @@ def added_below(parts: list[AgedPart], end_offset: int) -> int:
     return max((part.added_ms for part in parts if end_offset <= part.end.offset), default=0)
 
 
-def deleted_below(
-    parts: list[AgedPart],
-    segments: Sequence[SegmentAge],
-    config: LogConfig,
-    now_ms: int,
-    finished_below: int | None = None,
-) -> int:
-    """Returns the offset below which retention deletes. That is never past the end of the log at the last advance.
+def older_segments(
+    parts: list[AgedPart], segments: Sequence[SegmentAge], now_ms: int, cuts: Iterable[int] = ()
+) -> list[SegmentAge]:
+    """Returns the segments as retention should see them. It then deletes nothing that came after the last advance.
 
-    It may be inside a segment: a replica that was down during an advance has begun no new one there. See
-    `deletable_segments` for `finished_below`.
+    They are divided at the end of each advance, because a replica that was down has begun no new segment there. They
+    are also divided at `cuts`, where something holds records back, so that a test need not care about segments.
     """
-    aged = [
-        segment._replace(
-            max_timestamp_ms=-1, modified_ms=written_ms(segment, now_ms) - added_below(parts, segment.end_offset)
-        )
-        for segment in segments
-    ]
-    count = deletable_segments(
-        aged,
-        now_ms=now_ms,
-        log_start_offset=Offset(0),
-        high_watermark=Offset(parts[0].end.offset),
-        retention_ms=config.retention_ms,
-        retention_bytes=config.retention_bytes,
-        finished_below=finished_below,
-    )
-    by_time = 0 if config.retention_ms is None else _older_than(parts, config.retention_ms + 1, now_ms)
-    if finished_below is not None:
-        by_time = min(by_time, finished_below)
-    return max(by_time, segments[count - 1].end_offset if count else 0)
+    aged_end = parts[0].end.offset
+    ends = {*cuts, *(part.end.offset for part in parts), *(segment.end_offset for segment in segments)}
+    older = []
+    uncounted = deque(segments)
+    base_offset = -1  # of the first uncounted segment
+    for end_offset in sorted(end for end in ends if end <= aged_end):
+        times = [part.end.newest_ms - part.added_ms for part in parts if end_offset <= part.end.offset]
+        size_bytes = 0
+        while uncounted and base_offset < end_offset:  # the first piece of a segment has all of its size
+            segment = uncounted.popleft()
+            base_offset = segment.end_offset
+            size_bytes += segment.size_bytes
+            if segment.end_offset == end_offset:
+                times.append(written_ms(segment, now_ms) - added_below(parts, end_offset))
+        older.append(SegmentAge(Offset(end_offset), size_bytes, -1, min(times)))
+    return [*older, SegmentAge(_NEVER_DELETED, sum(segment.size_bytes for segment in uncounted), -1, now_ms)]
 
 
 def written_ms(segment: SegmentAge, now_ms: int) -> int:

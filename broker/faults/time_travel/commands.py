@@ -29,7 +29,7 @@ from ...delays.movers import Movers
 from ...groups.coordinator import GroupCoordinator
 from ...replication.replica_manager import ReplicaManager
 from ...settings.config import BrokerConfig
-from ...shares.job_retention import JobRetention
+from ...shares.job_holds import JobHolds
 from ...shares.partition_manager import SharePartitionManager
 from ...shares.tombstone_holds import TombstoneHolds
 from ...transactions.coordinator import TransactionCoordinator
@@ -63,7 +63,7 @@ class TimeCommands:
         groups: GroupCoordinator,
         transactions: TransactionCoordinator,
         share_manager: SharePartitionManager,
-        job_retention: JobRetention,
+        job_holds: JobHolds,
         tombstone_holds: TombstoneHolds,
         movers: Movers,
         is_connected: Callable[[int], bool],
@@ -77,7 +77,7 @@ class TimeCommands:
         self._files = AdvanceFiles(agent.control_socket.parent, config.log_dirs[0])
         self._clients = Clients(is_connected, agent.held_requests)
         self._groups = GroupTimeTravel(groups, self._files.advances, self._clients)
-        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, job_retention, bucket)
+        self._logs = LogTimeTravel(replicas, self._files.advances, image, clock, config, job_holds, bucket)
         tombstone_holds.age_commits(self._files.advances.first_stored_since)
         self._shares = ShareTimeTravel(share_manager)
         self._delays = DelayTimeTravel(movers, self._files.advances)

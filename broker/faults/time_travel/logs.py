@@ -1,12 +1,13 @@
 """Ages the replicas of one broker: retention, compaction, and the expiry of idle producers.
 
-Leaders move their log start, and followers take it over. Each replica compacts by itself, and removes tombstones and
-markers only once all are compacted past them (rule 41). Internal topics are left alone: no client sees their logs.
+Retention is that of `replication/retention/loop.py`, which gets older ages from here. Each replica compacts by itself,
+and removes tombstones and markers only once all are compacted past them (rule 41). Internal topics are left alone: no
+client sees their logs.
 
 In a tiered topic, the controllers commit the new start, and the disks drop only what the bucket has (rule B1).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from ....base.clock import Clock
@@ -14,17 +15,20 @@ from ....cluster.image import MetadataImage
 from ....cluster.topic_names import OFFSETS_TOPIC, is_internal_topic
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
-from ...log.log_config import LogConfig
 from ...log.partition_log import PartitionLog
+from ...log.segments.segment_age import SegmentAge
 from ...log.views.compaction import compaction_marks
 from ...log.views.integrity import is_damaged
 from ...log.views.layout import active_base_offset, first_stored_offset, segment_ages, segment_end
 from ...log.views.producers import forget_producer, producer_entries
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
+from ...replication.retention.holds import holds_of_log
+from ...replication.retention.loop import Ages
+from ...replication.retention.rule import Limits, new_start
 from ...settings.config import BrokerConfig
-from ...shares.job_retention import JobRetention
-from .advances import Advances, AgedPart, added_below, compacted_below, deleted_below, expired_below, written_ms
+from ...shares.job_holds import JobHolds
+from .advances import Advances, AgedPart, added_below, compacted_below, expired_below, older_segments, written_ms
 
 if TYPE_CHECKING:
     from ..bucket import BucketCommands
@@ -43,13 +47,14 @@ class LogTimeTravel:
         image: Callable[[], MetadataImage],
         clock: Clock,
         config: BrokerConfig,
-        jobs: JobRetention,
+        jobs: JobHolds,
         bucket: BucketCommands | None = None,
     ) -> None:
         self._bucket = bucket
         self._jobs = jobs
         self._replicas = replicas
         self._logs = replicas.log_dirs
+        self._retention = replicas.retention
         self._advances = advances
         self._image = image
         self._clock = clock
@@ -93,7 +98,7 @@ class LogTimeTravel:
             if reason is not None:
                 waiting.append(f"{partition}: {reason}")
         if any(_has_deleted_segment(partition.log) for partition in self._partitions()):
-            await self._logs.apply_retention()
+            await self._logs.delete_segments()
         return waiting
 
     async def _apply_to(self, partition: Partition, parts: list[AgedPart]) -> str | None:
@@ -104,14 +109,15 @@ class LogTimeTravel:
         if active_base_offset(log) < end_offset <= log.log_end_offset:
             log.roll(self._clock.wall_ms())
         self._forget_idle_producers(log, parts)
-        finished_below = 0 if partition.config.klamm_keeps_jobs else None
-        if finished_below is not None and self._may_expire(partition, parts) and self._can_coordinators_answer():
-            finished_below = (await self._jobs.finished_below([partition])).get(partition)
-            if finished_below is None:
+        finished_below = Offset(0)
+        if partition.config.klamm_keeps_jobs and self._may_expire(partition, parts) and self._can_coordinators_answer():
+            answers = await self._jobs.finished_below([partition])
+            if partition not in answers:
                 return "it is not known which of its jobs are finished"
-        if log.config.is_tiered and (reason := await self._age_tiers(partition, parts, finished_below)):
+            finished_below = answers[partition]
+        if partition.config.tiered and (reason := await self._age_tiers(partition, parts, finished_below)):
             return reason
-        lagging = self._delete(partition, parts, None if log.config.is_tiered else finished_below)
+        lagging = self._delete(partition, parts, finished_below)
         is_withheld = self._compacts and await self._compact(partition, parts)
         if partition.high_watermark < end_offset and self._is_replicating(partition):
             return "its newest records are not committed"
@@ -121,10 +127,15 @@ class LogTimeTravel:
 
     def _may_expire(self, partition: Partition, parts: list[AgedPart]) -> bool:
         """Returns True if this broker leads, and retention may delete records unless a queue needs them."""
-        log = partition.log
-        if partition.leader is None or log.config.is_tiered:  # the ages of objects may have to be downloaded
+        if partition.leader is None or partition.config.tiered:  # the ages of objects may have to be downloaded
             return partition.leader is not None
-        return deleted_below(parts, segment_ages(log), log.config, self._clock.wall_ms()) > log.log_start_offset
+        ages = self._older(parts, segment_ages(partition.log), partition.high_watermark)
+        start = self._retention.start_on_disk(partition, ages, partition.high_watermark)
+        return start.offset > partition.log.log_start_offset
+
+    def _older(self, parts: list[AgedPart], segments: Sequence[SegmentAge], *cuts: int) -> Ages:
+        now_ms = self._clock.wall_ms()
+        return Ages(older_segments(parts, segments, now_ms, cuts), now_ms)
 
     def _can_coordinators_answer(self) -> bool:
         """Returns False if too few brokers are running for the group coordinators to respond."""
@@ -153,41 +164,44 @@ class LogTimeTravel:
             if idle_ms >= limit_ms:
                 forget_producer(log, producer_id)
 
-    async def _age_tiers(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> str | None:
+    async def _age_tiers(self, partition: Partition, parts: list[AgedPart], finished_below: Offset) -> str | None:
         """Applies the whole retention if this broker leads, and uploads what the local retention lets the disks drop.
 
         Returns what is not finished. Nobody waits for a bucket that is down.
         """
         log = partition.log
         bucket = self._bucket
-        listener = self._replicas.partitions.bucket_listener
-        if partition.leader is None or is_damaged(log) or bucket is None or listener is None:
+        leader = partition.leader
+        if leader is None or is_damaged(log) or bucket is None:
             return None
-        if (ages := bucket.ages(partition)) is None:
+        if (objects := bucket.ages(partition)) is None:
             return "its objects are being listed"
-        now_ms = self._clock.wall_ms()
-        start = deleted_below(parts, ages, LogConfig.of_both_tiers(partition.config), now_ms, finished_below)
-        start = min(start, partition.high_watermark)
+        ages = self._older(parts, objects, partition.high_watermark, finished_below)
+        start = self._retention.start_of_tiers(partition, ages, finished_below)
         if start > max(partition.start_offset, partition.bucket.record.start_offset):
-            await listener.commit_start(partition, Offset(start))
+            await self._retention.commit_start(partition, leader, start)
             if partition.bucket.record.start_offset < start:
                 return "its new start is not committed"
         if bucket.is_down or partition.config.remote_log_copy_disable:
             return None
-        dropped = deleted_below(parts, segment_ages(log), log.config, now_ms)
-        return bucket.upload(partition, min(dropped, partition.last_stable_offset))
+        stable_offset = partition.last_stable_offset
+        ages = self._older(parts, segment_ages(log), stable_offset)
+        holds = holds_of_log(log, stable_offset)  # all but that of the bucket, which the upload is to end
+        dropped = new_start(
+            ages.segments, Limits.of_disk(partition.config), holds, start_offset=Offset(0), now_ms=ages.now_ms
+        )
+        return bucket.upload(partition, dropped.offset)
 
-    def _delete(self, partition: Partition, parts: list[AgedPart], finished_below: int | None) -> list[int]:
+    def _delete(self, partition: Partition, parts: list[AgedPart], finished_below: Offset) -> list[int]:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
         log = partition.log
         leader = partition.leader
         if leader is None or is_damaged(log):
             return []
-        wanted = deleted_below(parts, segment_ages(log), log.config, self._clock.wall_ms(), finished_below)
-        if log.config.is_tiered:
-            wanted = max(min(wanted, partition.bucket.uploaded_below), partition.start_offset)
-        if (start := min(wanted, partition.high_watermark)) > log.log_start_offset:
-            leader.advance_log_start_to(Offset(start))
+        cuts = partition.high_watermark, finished_below, partition.bucket.uploaded_below
+        self._retention.expire_on_disk(partition, self._older(parts, segment_ages(log), *cuts), finished_below)
+        if (start := min(partition.start_offset, partition.high_watermark)) > log.log_start_offset:
+            leader.advance_log_start_to(start)  # a committed start, which the tiering would apply only at its next tick
         starts = leader.log_starts.reported
         in_sync = self._in_sync(partition)
         followers = [follower for follower in leader.state.followers if follower in in_sync]

@@ -1,6 +1,6 @@
 """Tells the leaders of partitions where the unfinished jobs of this broker's share groups begin.
 
-Retention deletes records on this answer (`shares/job_retention.py`), so a group in doubt has finished nothing.
+Retention deletes records on this answer (`shares/job_holds.py`), so a group in doubt has finished nothing.
 """
 
 import asyncio

@@ -356,12 +356,16 @@ class LogDirs:
     def producer_id_expiration_ms(self) -> int:
         return self.managers[0].producer_id_expiration_ms
 
-    def hurry_retention(self, is_urgent: bool) -> None:
+    def hurry_deletion(self, is_urgent: bool) -> None:
         for manager in self.managers:
-            manager.hurry_retention(is_urgent)
+            manager.hurry_deletion(is_urgent)
 
-    async def apply_retention(self) -> int:
-        return sum([await manager.apply_retention() for manager in self.working])
+    def delete_segments_soon(self) -> None:
+        for manager in self.working:
+            manager.delete_segments_soon()
+
+    async def delete_segments(self) -> int:
+        return sum([await manager.delete_segments() for manager in self.working])
 
     # -- stop
 

@@ -503,7 +503,7 @@ class LogManager:
         finished_below: FinishedBelow | None = None,
         on_fatal: Callable[[Exception], None] | None = None,
     ) -> None:
-        """Starts the background work on the running event loop: flushes, checkpoints, retention, file removal.
+        """Starts the background work on the running event loop: flushes, checkpoints, file removal.
 
         The first four connect it to the replicas; see `HighWatermarks` and `LogTable`. `on_fatal` is called if a bug
         has ended the background work; the process must end then.
@@ -526,13 +526,17 @@ class LogManager:
         """Writes the checkpoints in a thread. A failure is only logged."""
         await self._housekeeping.write_checkpoints()
 
-    def hurry_retention(self, is_urgent: bool) -> None:
-        """Makes retention run every few seconds, as on a full disk, while the disk of another broker is full."""
-        self._housekeeping.hurry_retention(is_urgent)
+    def hurry_deletion(self, is_urgent: bool) -> None:
+        """Deletes old files every few seconds, as on a full disk, while the disk of another broker is full."""
+        self._housekeeping.hurry_deletion(is_urgent)
 
-    async def apply_retention(self) -> int:
-        """Deletes expired segments of every log, never past its high watermark. Returns how many."""
-        return await self._housekeeping.apply_retention()
+    def delete_segments_soon(self) -> None:
+        """Has the background work call `delete_segments` now."""
+        self._housekeeping.delete_segments_soon()
+
+    async def delete_segments(self) -> int:
+        """Deletes the segments below the start of every log, and returns how many."""
+        return await self._housekeeping.delete_segments()
 
     # -- stop
 

@@ -22,18 +22,13 @@ class DamageFound:
 
 
 @dataclass(frozen=True, slots=True)
-class RetentionApplied:
-    """Retention has moved the log start."""
-
-
-@dataclass(frozen=True, slots=True)
 class LogCompacted:
     """A compaction has ended."""
 
     withheld_below: int  # it had to keep records below this offset for other replicas; 0 if none
 
 
-type LogEvent = LogFailed | DamageFound | RetentionApplied | LogCompacted
+type LogEvent = LogFailed | DamageFound | LogCompacted
 
 
 class LogEvents:

@@ -1,1 +1,1 @@
-"""Work on a log from outside: retention, compaction, scrub and repair."""
+"""Work on a log from outside: the deletion of segments, compaction, scrub and repair."""

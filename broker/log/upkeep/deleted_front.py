@@ -74,9 +74,9 @@ def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
 
 
 def _may_change(log: PartitionLog) -> bool:
-    """A start that no deletion explains may still be lowered (rule 36). A tiered log needs its old producers."""
+    """A start that no deletion explains may still be lowered (rule 36). A replay across a hole forgets producers."""
     is_busy = log.closed or log.failure is not None or log.storage.is_moving or bool(log.damage)
-    return not (is_busy or log.config.is_tiered) and log.state.explained_to >= log.log_start_offset
+    return not (is_busy or log.config.keeps_old_producers) and log.state.explained_to >= log.log_start_offset
 
 
 def _hole_in(segment: Segment, start: Offset) -> DamagedRange | None:

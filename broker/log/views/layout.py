@@ -6,9 +6,9 @@ from ....proto.identifiers import LeaderEpoch, Offset
 from ..errors import CorruptFileError
 from ..formats.epoch_cache import EpochEntry
 from ..partition_log import PartitionLog
+from ..segments.segment_age import SegmentAge
 from ..segments.segment_search import locate
 from ..storage.disk_gauge import DiskGauge
-from ..upkeep.retention import SegmentAge
 
 
 def gauge_of(log: PartitionLog) -> DiskGauge:

@@ -28,10 +28,3 @@ def explain_restart(log: PartitionLog, offset: int) -> None:
     """Notes that the records below `offset` are left out on purpose. Call it before the log is restarted there."""
     log.state.deleted_regardless_of_age()
     log.state.explain(offset, log.log_start_offset)
-
-
-def delete_below(log: PartitionLog, offset: Offset) -> bool:
-    """Deletes records because a request has asked for it; see `PartitionLog.advance_log_start_to`."""
-    if offset >= log.log_start_offset:
-        log.state.deleted_regardless_of_age()
-    return log.advance_log_start_to(offset)

@@ -5,9 +5,9 @@ from typing import Final
 from klamm.broker.bucket.downloads import Downloads
 from klamm.broker.bucket.history import History
 from klamm.broker.bucket.objects import ObjectWriter
-from klamm.broker.log.upkeep import log_retention
 from klamm.broker.replication.follower_replica import FollowerReplica
 from klamm.broker.replication.partition import Partition
+from klamm.broker.replication.retention import loop
 from klamm.broker.tiering import sweep, uploader
 from klamm.broker.tiering.stored_objects import StoredObjects
 from klamm.broker.tiering.tiering import Tiering
@@ -27,7 +27,7 @@ MUTANTS: Final = (
         "A disk drops what local retention allows, whether or not it was uploaded.",
         "An outage of the bucket loses records.",
         "B1",
-        rewrite(log_retention, "_count_deletable", ("if log.config.is_tiered:", "if False:")),
+        rewrite(loop, "holds_on_disk", ("if partition.config.tiered:", "if False:")),
     ),
     _mutant(
         "upload_is_not_read_back",
@@ -68,8 +68,8 @@ MUTANTS: Final = (
         "B4",
         rewrite(
             Uploader,
-            "_next_record",
-            ("self.rest_on_disk()", "[*self.rest_on_disk(), SegmentAge(2**62, log.size_bytes, -1, 0)]"),
+            "ages",
+            ("*self.rest_on_disk()", "*self.rest_on_disk(), SegmentAge(2**62, self._log.size_bytes, -1, 0)"),
         ),
     ),
     _mutant(

@@ -3,7 +3,7 @@
 from typing import Final
 
 from klamm.broker.replication import copies
-from klamm.broker.tiering.uploader import Uploader
+from klamm.broker.replication.retention.loop import Retention
 from simulator.mutants.mutant import Change, Mutant, rewrite
 
 _AS_PROMOTED: Final = '__import__("dataclasses").replace(partition.config, klamm_copy_of="")'
@@ -30,7 +30,7 @@ MUTANTS: Final = (
         "tiered_copy_has_retention",
         "The leader of a tiered copy applies its retention to the bucket.",
         "The copy lacks records that its source still has.",
-        rewrite(Uploader, "_next_record", ("retained_from(partition.config,", f"retained_from({_AS_PROMOTED},")),
+        rewrite(Retention, "start_of_tiers", ("of_partition(partition.config)", f"of_partition({_AS_PROMOTED})")),
         world="tiered_copies",
     ),
 )

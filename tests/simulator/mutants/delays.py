@@ -70,7 +70,7 @@ MUTANTS: Final = (
         "A follower of a ladder joins the ISR as soon as it has all records.",
         "If it is elected at once, it repeats the steps that it has missed.",
         "D3",
-        rewrite(LogStarts, "may_join", ("log.config.is_tiered or", "True or")),
+        rewrite(LogStarts, "may_join", ("self._config.tiered or", "True or")),
     ),
     _mutant(
         "new_leader_moves_at_once",

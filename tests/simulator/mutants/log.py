@@ -9,7 +9,6 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.loader import LogLoader
 from klamm.broker.log.unsynced import Unsynced
-from klamm.broker.log.upkeep import log_retention
 from klamm.broker.log.upkeep.compaction import batch_filter
 from klamm.broker.log.upkeep.compaction.log_cleaner import LogCleaner
 from klamm.broker.log.writing.batch_writer import BatchWriter
@@ -18,6 +17,7 @@ from klamm.broker.log.writing.truncation import Truncation
 from klamm.broker.replication import follower_replica
 from klamm.broker.replication.follower_replica import FollowerReplica
 from klamm.broker.replication.replica_logs import ReplicaLogs
+from klamm.broker.replication.retention.loop import Retention
 from klamm.broker.replication.streams import follower_session
 from simulator.mutants.mutant import Mutant, rewrite
 
@@ -161,9 +161,9 @@ MUTANTS: Final = (
         (3, 5, 0),
         (
             rewrite(
-                log_retention,
-                "_count_deletable",
-                ("min(high_watermark, log.damage", "min(log.log_end_offset, log.damage"),
+                Retention,
+                "start_on_disk",
+                ("limits, holds,", "limits, holds._replace(high_watermark=partition.log.log_end_offset),"),
             ),
         ),
         prefer=("topics",),

@@ -154,7 +154,9 @@ class BucketOracle(Findings):
             for each in earlier:
                 each.is_aborted = not marker.commits if each.is_aborted is None else each.is_aborted
         elif not named.get("is_own_state") and key not in self._forgetful:
-            for each in _from(earlier, max(log.log_start_offset * (not log.config.is_tiered), self._start(key))):
+            for each in _from(
+                earlier, max(log.log_start_offset * (not log.config.keeps_old_producers), self._start(key))
+            ):
                 if (each.header.producer_epoch, each.header.base_sequence) == (
                     header.producer_epoch,
                     header.base_sequence,
@@ -167,7 +169,7 @@ class BucketOracle(Findings):
 
     def _start_advanced(self, moves: bool, log: PartitionLog, offset: int, **_: Any) -> None:
         key = TopicIdPartition(log.topic_id, log.topic_partition.partition)
-        is_tiered = log.config.is_tiered and self.image.remote_log(key).is_tiered
+        is_tiered = log.config.keeps_old_producers and self.image.remote_log(key).is_tiered
         replica = self._replica_of.get(log)
         is_follower = replica is not None and replica.leader is None
         if moves and is_tiered and not is_follower and offset > self._ends[key]:

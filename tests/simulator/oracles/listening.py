@@ -22,13 +22,13 @@ from klamm.broker.log.formats.state_file import STATE_FILE, _decode
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.log_files import placeholder_id
 from klamm.broker.log.storage.rolling import UnpreparedAppend
-from klamm.broker.log.upkeep import log_retention
 from klamm.broker.membership.producer_ids import ProducerIds
 from klamm.broker.replication.fetch import Reader
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.partitions import Partitions
 from klamm.broker.replication.produce import Appender
+from klamm.broker.replication.retention.loop import Retention
 from klamm.broker.replication.streams import follower_session
 from klamm.cluster.topic_names import OFFSETS_TOPIC
 from klamm.controller.state_machine import MetadataStateMachine
@@ -132,8 +132,7 @@ class _Logs:
         hooks.after(PartitionLog, "truncate_to", self._truncated)
         hooks.around(PartitionLog, "truncate_fully_and_start_at", self._restart)
         hooks.after(PartitionLog, "advance_log_start_to", self._start_advanced)
-        for name in ("pass_expired_segments", "delete_expired_segments"):
-            hooks.around(log_retention, name, self._retain)
+        hooks.around(Retention, "expire_on_disk", self._retain)
         hooks.after(FakeFileSystem, "punch_hole", self._punched)
         hooks.after(LeaderReplica, "advance_log_start_to", self._delete_records)
         hooks.after(PartitionLog, "update_config", self._configured)
@@ -210,11 +209,12 @@ class _Logs:
             known.deleted_below = max(known.deleted_below, log.log_start_offset)
             self._oracles.check_epochs(log, self._key(log))
 
-    def _retain(self, delete: Callable[..., int], log: PartitionLog, *arguments: Any, **named: Any) -> int:
-        """Retention moves the log start before it deletes the segments below."""
+    def _retain(self, expire: Callable[..., bool], retention: Retention, partition: Partition, *arguments: Any) -> bool:
+        """Retention moves the log start before the segments below are deleted."""
+        log = partition.log
         start_offset = log.log_start_offset
         try:
-            return delete(log, *arguments, **named)
+            return expire(retention, partition, *arguments)
         finally:
             if log.log_start_offset > start_offset:
                 epoch = log.epoch_cache.latest_epoch or 0

@@ -5,8 +5,9 @@ from unittest.mock import ANY, MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
-from klamm.broker.log.log_table import UNREPLICATED
-from klamm.broker.log.upkeep import log_retention
+from klamm.broker.log.views.layout import segment_ages
+from klamm.broker.replication.retention.loop import Ages, Retention
+from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import TopicIdPartition
 from simulator.machine.process import Process
 from simulator.oracles.hooks import Hooks
@@ -21,12 +22,15 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     log = new_log(FakeFileSystem())
     while log.segment_count < 3:
         append(log, b"value")
+    config = TopicConfig.resolve({"retention.ms": str(DAY_MS)})
+    partition = MagicMock(log=log, config=config, high_watermark=log.log_end_offset)
+    retention = Retention(MagicMock(is_any_disk_full=False), MagicMock(), MagicMock())
     oracles, hooks = MagicMock(), Hooks()
     oracles.logs.of.return_value = SimpleNamespace(deleted_below=0)
     _Logs(oracles, hooks)
     try:
         assert Process("broker-1", "host").run(
-            lambda: log_retention.pass_expired_segments(log, 30 * DAY_MS, log.log_end_offset, UNREPLICATED)
+            lambda: retention.expire_on_disk(partition, Ages(segment_ages(log), 30 * DAY_MS), 0)
         )
     finally:
         hooks.close()

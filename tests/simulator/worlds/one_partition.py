@@ -18,15 +18,16 @@ from harness.fake_file_system import FakeFileSystem
 from harness.inline_conflicts import InlineConflicts
 from harness.keyed_logs import KEY, TOPIC_ID, run_in_line
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.storage.rolling import UnpreparedAppend
-from klamm.broker.log.upkeep import log_retention
 from klamm.broker.replication.leader_replica import LeaderReplica
 from klamm.broker.replication.partition import Partition
 from klamm.broker.replication.problems import ReplicaProblems
+from klamm.broker.replication.retention.rule import Limits
 from klamm.broker.replication.rules.isr import IsrProposal, IsrResult
 from klamm.broker.replication.streams import leader_session
 from klamm.broker.replication.streams.follower_session import FollowerSession
@@ -40,7 +41,7 @@ from klamm.proto.records.batch import batches, check_batch
 from klamm.proto.records.codec import read_batch
 from klamm.proto.replication_pb2 import ReplicaFetchResponse
 
-CONFIG: Final = LogConfig(segment_bytes=400, index_interval_bytes=100, segment_index_bytes=4096, retention_ms=None)
+CONFIG: Final = LogConfig(segment_bytes=400, index_interval_bytes=100, segment_index_bytes=4096)
 IDS: Final = (BrokerId(1), BrokerId(2), BrokerId(3))
 _ROUNDS_MAX: Final = 400
 WEIGHTS: Final = {
@@ -310,15 +311,9 @@ class History:
     def _retain(self, broker: Broker, one: int, other: int) -> None:
         """Runs retention, with a limit on the log's size or without one."""
         if (partition := broker.running) is not None:
-            log = partition.log
-            log.config = replace(CONFIG, retention_bytes=(0, 300, 800)[other % 3]) if one % 2 else CONFIG
-            self._deleting(
-                broker,
-                lambda: log_retention.delete_expired_segments(
-                    log, self.clock.wall_ms(), partition.high_watermark, partition.limits()
-                ),
-            )
-            log.config = CONFIG
+            limits = Limits(retention_bytes=(0, 300, 800)[other % 3]) if one % 2 and partition.leader else Limits()
+            now_ms = self.clock.wall_ms()
+            self._deleting(broker, lambda: apply_retention(partition.log, now_ms, partition.high_watermark, limits))
 
     def _checkpoint(self, broker: Broker, *_: int) -> None:
         if broker.running is not None:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...log_config import LogConfig
-from ..retention import newest_ms
+from ...segments.segment_age import newest_ms
 
 _RELATIVE_OFFSET_MAX = 2**31 - 1
 _NEW_SEGMENT_BYTES = 4 * 4096

@@ -9,10 +9,10 @@ from unittest.mock import patch
 import pytest
 from harness.ladder import ladder_of
 from harness.record_batches import record_batch
+from harness.retention import delete_below_start
 from harness.share_leader import ShareLeader, with_share_leader
 from klamm.broker.delays import backlog, mover
 from klamm.broker.delays.ladder import batch_of, body_of, level_for, wait_left_ms
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.proto.delays import BINDING, DELAY_MS_MAX, REQUIRED_SETTINGS
 from klamm.proto.errors import ErrorCode
@@ -223,7 +223,7 @@ async def test_moved_records_leave_the_disk_even_if_no_more_arrive(leader: Share
         await ladder.until(lambda: not ladder.records("t.delayed", 0))
 
         for partition in ladder.replicas.partitions.by_name.values():
-            delete_expired_segments(partition.log, 0, partition.high_watermark, partition.limits())
+            delete_below_start(partition.log)
 
         assert ladder.stored_bytes("t.delayed") == 0
         assert len(ladder.records("t.ladder", 8)) == 1

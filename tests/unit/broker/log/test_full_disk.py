@@ -9,12 +9,11 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import KEY, TOPIC_ID, CleanedDisk, append_keyed, records, table
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, reopened
 from harness.log_directory import listen
+from harness.retention import apply_retention
 from klamm.broker.log.formats.text_files import read_epochs
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -177,7 +176,7 @@ def test_retention_frees_a_full_disk(disk: FakeFileSystem, config: LogConfig) ->
         append(log, b"%d" % number, epoch=number // 4, producer_id=1, base_sequence=number)
     count = log.segment_count
     disk.capacity = disk.used
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(20), UNREPLICATED) == count
+    assert apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(20)) == count
     assert (log.log_start_offset, log.log_end_offset, log.size_bytes) == (20, 20, 0)
     for path in log.inactive_segments.take_deleted_files():
         disk.remove(path)
@@ -192,7 +191,7 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
     while log.segment_count < 4:
         append(log, b"x" * 20, epoch=3)
     disk.capacity = disk.used
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1), UNREPLICATED) == 3
+    assert apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
     before = content(log), log.epoch_cache.entries
     disk.crash()
     disk.capacity = None
@@ -209,10 +208,10 @@ def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_aga
     end = Offset(log.log_end_offset - 1)
     disk.fail_next("replace", errno.ENOSPC, path_end=".log", skip=1)
     with pytest.raises(KafkaStorageError):
-        delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end, UNREPLICATED)
+        apply_retention(log, NOW_MS + 8 * DAY_MS, end)
     assert (log.segment_count, log.failure) == (3, None)
     asyncio.run(log.flush())
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, end, UNREPLICATED) == 2
+    assert apply_retention(log, NOW_MS + 8 * DAY_MS, end) == 2
     assert {f"{path}.log.deleted" for path in old} <= set(log.inactive_segments.take_deleted_files())
     assert not [path for path in disk.files if path.startswith(tuple(old)) and not path.endswith(".deleted")]
     log.close()

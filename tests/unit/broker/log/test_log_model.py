@@ -7,14 +7,14 @@ from harness.journaling_file_system import JournalingFileSystem
 from harness.log_builder import DIRECTORY, NOW_MS, content, new_log, offsets, reopened
 from harness.log_directory import listen
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.timestamps import offset_for_timestamp
+from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import parse_header
@@ -22,7 +22,7 @@ from klamm.proto.records.batch import parse_header
 type Batch = tuple[int, int, int, bytes]
 """Base offset, next offset, epoch, bytes."""
 
-CONFIG = LogConfig(segment_bytes=500, index_interval_bytes=120, segment_index_bytes=400, retention_ms=1000)
+CONFIG = LogConfig(segment_bytes=500, index_interval_bytes=120, segment_index_bytes=400)
 
 
 class LogMachine(RuleBasedStateMachine):
@@ -128,7 +128,7 @@ class LogMachine(RuleBasedStateMachine):
     @rule(ahead=st.integers(0, 5_000), behind=st.integers(0, 5))
     def retain(self, ahead: int, behind: int) -> None:
         high_watermark = max(self.end - behind, self.start)
-        delete_expired_segments(self.log, self.clock + ahead, Offset(high_watermark), UNREPLICATED)
+        apply_retention(self.log, self.clock + ahead, high_watermark, Limits(retention_ms=1000))
         assert self.start <= self.log.log_start_offset <= max(high_watermark, self.start)
         self.start = self.log.log_start_offset
         for path in self.log.inactive_segments.take_deleted_files():

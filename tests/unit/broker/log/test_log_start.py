@@ -2,26 +2,23 @@
 
 import errno
 from collections.abc import Callable
-from dataclasses import replace
 from itertools import count
 from random import Random
 
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
-from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, new_log, reopened
+from harness.log_builder import DIRECTORY, NOW_MS, append, new_log, reopened
+from harness.retention import apply_retention, delete_below_start
 from klamm.broker.log.formats.state_file import STATE_FILE, read_state
-from klamm.broker.log.log_table import UNREPLICATED, ReplicaLimits
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
-
-EXPIRING = replace(SMALL, retention_ms=1)
 
 
 def filled(disk: FakeFileSystem) -> PartitionLog:
     """Twenty records in five segments, all of them too old."""
-    log = new_log(disk, EXPIRING)
+    log = new_log(disk)
     for _ in range(20):
         append(log, b"v" * 20)
     assert [segment.base_offset for segment in log.segments] == [0, 4, 8, 12, 16]
@@ -30,7 +27,7 @@ def filled(disk: FakeFileSystem) -> PartitionLog:
 
 
 def retain(log: PartitionLog) -> object:
-    return delete_expired_segments(log, NOW_MS, Offset(12), UNREPLICATED)
+    return apply_retention(log, NOW_MS, Offset(12), Limits(retention_ms=1))
 
 
 def start_over(log: PartitionLog) -> None:
@@ -72,8 +69,7 @@ def test_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() -> None:
 def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
     log = filled(FakeFileSystem())
     retain(log)
-    log.update_config(replace(SMALL, retention_ms=None, retention_bytes=1))
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED) == 1
+    assert apply_retention(log, NOW_MS, log.log_end_offset, Limits(retention_bytes=1)) == 1
     assert (log.state.explained_to, log.state.due_ms) == (16, 0)
 
 
@@ -117,12 +113,11 @@ def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can
 
 
 @pytest.mark.rules("36")
-def test_a_follower_deletes_the_segments_below_its_log_start_and_no_others() -> None:
+def test_a_replica_deletes_the_segments_below_its_log_start_and_no_others() -> None:
     log = filled(FakeFileSystem())
-    follower = ReplicaLimits(is_leader=False)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, follower) == 0
+    assert delete_below_start(log) == 0
     log.advance_log_start_to(Offset(9))
-    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset, follower), log.log_start_offset) == (2, 9)
+    assert (delete_below_start(log), log.log_start_offset) == (2, 9)
     log.advance_log_start_to(Offset(20))
-    assert (delete_expired_segments(log, NOW_MS, log.log_end_offset, follower), log.size_bytes) == (3, 0)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, follower) == 0
+    assert (delete_below_start(log), log.size_bytes) == (3, 0)
+    assert delete_below_start(log) == 0

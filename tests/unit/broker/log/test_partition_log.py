@@ -1,7 +1,6 @@
 """`PartitionLog` on a healthy disk: append, read, truncate."""
 
 import gc
-from dataclasses import replace
 from random import Random
 from unittest.mock import Mock
 from weakref import ref
@@ -11,12 +10,11 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, new_log, offsets, reopened
 from harness.record_batches import record_batch
+from harness.retention import apply_retention, expire
 from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments, pass_expired_segments
 from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -379,10 +377,10 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     log = new_log(disk)
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
-    assert pass_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED) and disk.syncs == 0
+    assert expire(log, NOW_MS + 8 * DAY_MS, Offset(30)) and disk.syncs == 0
     log.state.sync()  # housekeeping does this in a thread
     syncs = disk.syncs
-    assert delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED) > 0
+    assert apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
     assert log.advance_log_start_to(Offset(35))
     assert log.epoch_cache.entries[0] == (8, 35)
     assert disk.syncs == syncs
@@ -446,22 +444,22 @@ def test_little_is_read_in_vain_if_the_first_batch_does_not_fit(
 
 
 @pytest.mark.job("slow")
-def test_indexes_that_nobody_reads_leave_the_memory_with_the_next_retention(disk: FakeFileSystem) -> None:
+def test_indexes_that_nobody_reads_leave_the_memory_with_the_next_round(disk: FakeFileSystem) -> None:
     """A client that reads a thousand logs once leaves the indexes of four segments of each in memory."""
-    managed = CleanedDisk(disk, config=replace(SMALL, retention_ms=None))
+    managed = CleanedDisk(disk, config=SMALL)
     log, manager = managed.log, managed.manager
     while log.segment_count < 10:
         append(log, b"x" * 20)
     content(log)
     assert loaded(log) > 1
-    run_in_line(manager.apply_retention())
+    run_in_line(manager._housekeeping.release_indexes())
     assert loaded(log) > 1  # just read
     log.read(Offset(0), max_bytes=1, end_offset=log.log_end_offset)
-    run_in_line(manager.apply_retention())
+    run_in_line(manager._housekeeping.release_indexes())
     assert loaded(log) == 2  # the last one read, and the active segment's, which has no file yet
     first = ref(log.segments.containing(0).offset_index)
     log.advance_log_start_to(log.log_end_offset)
-    assert run_in_line(manager.apply_retention())
+    assert run_in_line(manager.delete_segments())
     gc.collect()
     assert first() is None
 
@@ -482,7 +480,7 @@ def test_the_epochs_are_right_after_a_power_failure_whatever_the_disk_has_of_the
     for number in range(40):
         append(log, b"%d" % number, epoch=number // 4)
     log.unsynced.flush_now(log.log_end_offset)
-    delete_expired_segments(log, NOW_MS + 8 * DAY_MS, Offset(30), UNREPLICATED)
+    apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(30))
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
     before, entries = content(log), log.epoch_cache.entries

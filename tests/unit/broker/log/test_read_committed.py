@@ -10,13 +10,13 @@ import pytest
 from harness.committed_reader import CommittedRecord, fetch_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, end, new_log, reopened, write
+from harness.retention import apply_retention
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.identifiers import Offset
 
-CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=120, segment_index_bytes=400, retention_ms=1000)
+CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=120, segment_index_bytes=400)
 PLAIN = -1
 
 
@@ -93,7 +93,7 @@ class History:
         self.log.advance_log_start_to(Offset(self.random.randint(start, (start + log_end) // 2)))
 
     def retain(self) -> None:
-        delete_expired_segments(self.log, 1_950 + self.count, self.log.log_end_offset, UNREPLICATED)
+        apply_retention(self.log, 1_950 + self.count, self.log.log_end_offset, Limits(retention_ms=1000))
 
     def flush(self) -> None:
         self.log.unsynced.flush_now(self.log.log_end_offset)

@@ -1,6 +1,5 @@
 """The notice about a disk that fills up."""
 
-from dataclasses import replace
 from uuid import UUID
 
 import pytest
@@ -8,6 +7,7 @@ from harness.log_builder import SMALL, append
 from harness.several_disks import FakeFileSystem, registered
 from klamm.broker.access.problems import hide_topics
 from klamm.broker.monitoring.disk_watch import check_log_dirs
+from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.controller_pb2 import DISK_NEARLY_FULL
 from klamm.proto.problems_pb2 import Problem, ProblemKind, ProblemReport
 
@@ -19,7 +19,7 @@ def message() -> str:
     for number, (topic, partition, size) in enumerate(sizes, 1):
         append(dirs.create(topic, UUID(int=number), partition, SMALL), bytes(size))
     dirs.gauges[0].state = DISK_NEARLY_FULL
-    (finding,) = check_log_dirs(dirs)
+    (finding,) = check_log_dirs(dirs, lambda _: TopicConfig.resolve({}))
     assert finding.kind == ProblemKind.DISK_FILLS_UP
     return finding.message
 
@@ -30,18 +30,18 @@ def test_it_names_the_largest_topics_and_the_command_that_frees_their_space(mess
 
 
 @pytest.mark.parametrize(
-    ("kind", "advice"),
+    ("settings", "advice"),
     [
-        ("compacted", "cleanup.policy=compact,delete"),
-        ("keeps_jobs", "run their workers"),
-        ("is_tiered", "local.retention"),
+        ({"cleanup.policy": "compact"}, "cleanup.policy=compact,delete"),
+        ({"klamm.keeps.jobs": "true"}, "run their workers"),
+        ({"remote.storage.enable": "true"}, "local.retention"),
     ],
 )
-def test_the_advice_suits_the_largest_topic(kind: str, advice: str) -> None:
+def test_the_advice_suits_the_largest_topic(settings: dict[str, str], advice: str) -> None:
     dirs = registered(FakeFileSystem(), "/a")
-    append(dirs.create("large", UUID(int=1), 0, replace(SMALL, **{kind: True})), bytes(100))
+    append(dirs.create("large", UUID(int=1), 0, SMALL), bytes(100))
     dirs.gauges[0].state = DISK_NEARLY_FULL
-    (finding,) = check_log_dirs(dirs)
+    (finding,) = check_log_dirs(dirs, lambda _: TopicConfig.resolve(settings))
     assert advice in finding.message
 
 

@@ -94,6 +94,14 @@ async def unclean_election(cluster: ReplicaWorld, before_return: Callable[[], No
     before_return()
 
 
+async def apply_retention(cluster: ReplicaWorld, number: int) -> int:
+    """Does a round of retention on a broker, and returns how many segments it has deleted."""
+    segments = list(partition(cluster, number).log.segments)
+    await manager(cluster, number).retention.apply()
+    await logs(cluster, number).delete_segments()
+    return sum(segment.removed for segment in segments)
+
+
 def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
     """Makes a log start at the segment with this offset, as if all had been lost that could say why."""
     log = partition(cluster, number).log
@@ -112,7 +120,7 @@ def test_a_follower_whose_clock_is_ahead_deletes_nothing() -> None:
         await created(cluster)
         await write(cluster, 1, 5)
         set_clock(cluster, 2, 8 * DAY_MS)
-        assert await logs(cluster, 2).apply_retention() == 0
+        assert await apply_retention(cluster, 2) == 0
         set_clock(cluster, 2, 0)
         assert await move_leader(cluster, 1) == 2
         assert span(cluster, 2) == (0, 5)
@@ -126,9 +134,9 @@ def test_followers_of_an_idle_leader_delete_what_it_has_deleted() -> None:
         await created(cluster, retention_ms="1000")
         await write(cluster, 1, 5)
         await asyncio.sleep(2)
-        assert await logs(cluster, 1).apply_retention() == 1
+        assert await apply_retention(cluster, 1) == 1
         await cluster.until(lambda: span(cluster, 2) == span(cluster, 3) == (5, 5), timeout_s=0.2)
-        assert await logs(cluster, 2).apply_retention() == 1
+        assert await apply_retention(cluster, 2) == 1
         assert partition(cluster, 2).log.size_bytes == 0
 
     simulated(test)
@@ -142,7 +150,7 @@ def test_retention_that_was_raised_again_convinces_a_late_follower_through_any_l
         await stop(cluster, 3, 2)
         await write(cluster, 1, 3)
         await asyncio.sleep(2)
-        assert await logs(cluster, 1).apply_retention() == 1
+        assert await apply_retention(cluster, 1) == 1
         cluster.configure("t", {"retention.ms": "-1"})
         await broker(cluster, 2).start()  # it copies from the later start, and leads next
         await in_sync(cluster, 2)
@@ -165,7 +173,7 @@ def test_what_a_leader_deletes_too_early_is_kept_until_it_is_due() -> None:
         await created(cluster)
         await write(cluster, 1, 5)
         set_clock(cluster, 1, 8 * DAY_MS)
-        assert await logs(cluster, 1).apply_retention() == 1
+        assert await apply_retention(cluster, 1) == 1
         await write(cluster, 1, 1)
         await asyncio.sleep(5)
         assert (span(cluster, 2), len(cluster.partition("t", 0).isr)) == ((0, 6), 3)

@@ -12,10 +12,9 @@ import pytest
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does, soon
 from harness.raw_client import lying_batch
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from klamm.broker.bucket.downloading import BROKER
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.broker.replication.batches import batch_search
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
@@ -186,7 +185,7 @@ def test_records_are_as_old_as_they_are_whose_producer_set_no_max_timestamp(tmp_
 
     async def test(broker: OneBroker) -> None:
         log = replica(broker).log
-        assert delete_expired_segments(log, due_ms, log.log_end_offset, UNREPLICATED) == 0
-        assert delete_expired_segments(log, due_ms + RETENTION_MS, log.log_end_offset, UNREPLICATED) == 1
+        assert apply_retention(log, due_ms, log.log_end_offset) == 0
+        assert apply_retention(log, due_ms + RETENTION_MS, log.log_end_offset) == 1
 
     run(tmp_path, test, batch(1, FIRST_MS), lying_batch(timestamps=due_ms - 1, max_timestamp=-1))

@@ -5,15 +5,16 @@ from random import Random
 
 import pytest
 from klamm.broker.bucket.objects import BLOCKS_MAX, OBJECT_BYTES, end_of, records_bytes_of
-from klamm.broker.log.upkeep.retention import SegmentAge
+from klamm.broker.log.segments.segment_age import SegmentAge
+from klamm.broker.replication.retention.rule import Holds, Limits, new_start
 from klamm.broker.tiering.rules import (
     MERGE_PERIOD_MS_MAX,
     MERGED_BYTES_MAX,
     WAIT_MS_MAX,
     Backlog,
+    ages_of,
     is_upload_due,
     objects_to_merge,
-    retained_from,
     still_mergeable,
 )
 from klamm.cluster.topic_config import TopicConfig
@@ -64,7 +65,8 @@ def test_is_upload_due(settings: str, backlog: Backlog, is_due: bool) -> None:
 def test_retention_covers_the_objects_and_then_the_disk(settings: str, now_ms: int | None, start: int) -> None:
     blocks = [RemoteBlock(end_offset=end, records_bytes=100, max_timestamp=end) for end in (10, 20)]
     objects, on_disk = [RemoteObject(blocks=[each]) for each in blocks], [SegmentAge(Offset(30), 100, 30, 0)]
-    assert retained_from(tiered(settings), objects, on_disk, now_ms=now_ms, high_watermark=Offset(30)) == start
+    ages, limits = [*ages_of(objects), *on_disk], Limits.of_partition(tiered(settings))
+    assert new_start(ages, limits, Holds(30, 30), start_offset=0, now_ms=now_ms).offset == start
 
 
 def one_record(offset: int, size_bytes: int, created_ms: int = 0, leader_epoch: int = 0) -> RemoteObject:

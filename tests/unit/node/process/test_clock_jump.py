@@ -6,10 +6,12 @@ from uuid import UUID
 import pytest
 from harness.fake_clock import FakeClock
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
+from klamm.broker.replication.retention.rule import Limits
 from klamm.controller.decisions.state import ControllerState, apply
 from klamm.proto.command_pb2 import (
     BecomeControllerCommand,
@@ -25,7 +27,8 @@ from klamm.proto.records.batch import batches
 
 TOPIC_ID = UUID(int=9)
 HOUR_MS = 3_600_000
-CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=100, retention_ms=2 * HOUR_MS, segment_ms=7 * 24 * HOUR_MS)
+CONFIG = LogConfig(segment_bytes=1_000, index_interval_bytes=100, segment_ms=7 * 24 * HOUR_MS)
+LIMITS = Limits(retention_ms=2 * HOUR_MS)
 
 
 def _open(folder: Path, clock: FakeClock) -> tuple[LogManager, PartitionLog]:
@@ -69,7 +72,7 @@ async def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_p
     assert [offset for offset, _ in placed] == list(range(24))
     assert _content(log) == placed
     assert log.segment_count > 2
-    assert await manager.apply_retention() == 0
+    assert apply_retention(log, clock.wall_ms(), log.log_end_offset, LIMITS) == 0
     # A search by time finds the first offset at or after it, whatever the later records say.
     for offset, timestamp in (placed[3], placed[11]):
         assert offset_for_timestamp(log, timestamp) == (timestamp, offset)
@@ -87,7 +90,7 @@ async def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_p
     placed += _append(log, clock, 3)
     assert [offset for offset, _ in placed] == list(range(30))
     manager.start(lambda _: log.log_end_offset)
-    assert await manager.apply_retention() > 0
+    assert apply_retention(log, clock.wall_ms(), log.log_end_offset, LIMITS) > 0
     assert _content(log) == placed[log.log_start_offset :]
     assert log.log_end_offset == 30
     await manager.shutdown()

@@ -8,12 +8,13 @@ from klamm.broker.faults.time_travel.advances import (
     Advances,
     LogEnd,
     compacted_below,
-    deleted_below,
     expired_below,
+    older_segments,
 )
 from klamm.broker.faults.time_travel.commands import AdvanceFiles
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.upkeep.retention import SegmentAge
+from klamm.broker.log.segments.segment_age import SegmentAge
+from klamm.broker.replication.retention.rule import Holds, Limits, new_start
 from klamm.proto.identifiers import Offset
 
 NOW = 1_000_000
@@ -49,20 +50,28 @@ def test_the_first_timestamp_of_an_age_counts_the_advances(age_ms: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("segments", "config", "expected"),
+    ("segments", "limits", "expected"),
     [
-        ([(10, NOW - 20), (20, NOW - 10), (30, NOW)], LogConfig(retention_ms=820), 0),
-        ([(10, NOW - 20), (20, NOW - 10), (30, NOW)], LogConfig(retention_ms=819), 10),
-        ([(10, NOW - 20), (20, NOW - 10), (30, 0)], LogConfig(retention_ms=0), 20),  # never what came later
-        ([(30, NOW)], LogConfig(retention_ms=500), 10),  # a replica that was down at both advances
-        ([(4, NOW - 300), (10, NOW - 20), (30, NOW)], LogConfig(retention_ms=1_000), 4),
-        ([(10, NOW), (20, NOW), (30, NOW)], LogConfig(retention_ms=None, retention_bytes=200), 10),
-        ([(10, NOW), (20, NOW), (30, NOW)], LogConfig(retention_ms=None), 0),
+        ([(10, NOW - 20), (20, NOW - 10), (30, NOW)], Limits(retention_ms=820), 0),
+        ([(10, NOW - 20), (20, NOW - 10), (30, NOW)], Limits(retention_ms=819), 10),
+        ([(10, NOW - 20), (20, NOW - 10), (30, 0)], Limits(retention_ms=0), 20),  # never what came later
+        ([(30, NOW)], Limits(retention_ms=500), 10),  # a replica that was down at both advances
+        ([(4, NOW - 300), (10, NOW - 20), (30, NOW)], Limits(retention_ms=1_000), 4),
+        ([(10, NOW), (20, NOW), (30, NOW)], Limits(retention_ms=None, retention_bytes=200), 10),
+        ([(10, NOW), (20, NOW), (30, NOW)], Limits(retention_ms=None), 0),
     ],
 )
-def test_retention(segments: list[tuple[int, int]], config: LogConfig, expected: int) -> None:
+def test_retention(segments: list[tuple[int, int]], limits: Limits, expected: int) -> None:
     ages = [SegmentAge(Offset(end), 100, timestamp_ms, NOW) for end, timestamp_ms in segments]
-    assert deleted_below(PARTS, ages, config, NOW) == expected
+    older = older_segments(PARTS, ages, NOW)
+    assert new_start(older, limits, Holds(30, 30), start_offset=0, now_ms=NOW).offset == expected
+
+
+def test_retention_reaches_a_hold_inside_a_segment() -> None:
+    older = older_segments(PARTS, [SegmentAge(Offset(30), 100, NOW, NOW)], NOW, cuts=[13])
+    holds = Holds(30, 30, unfinished_from=13)
+    assert new_start(older, Limits(retention_ms=0), holds, start_offset=0, now_ms=NOW).offset == 13
+    assert sum(segment.size_bytes for segment in older) == 100
 
 
 @pytest.mark.parametrize(

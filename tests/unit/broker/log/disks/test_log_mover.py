@@ -11,14 +11,13 @@ from types import FunctionType, MethodType, ModuleType
 import pytest
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import SMALL, append, content, end, write
+from harness.retention import delete_below_start
 from harness.several_disks import KEY, NAME, filled, opened, places, registered, stop
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.log_dirs import LogDirs
 from klamm.broker.log.folder.manager import LogManager
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicPartition
 
@@ -69,7 +68,7 @@ def test_a_log_moves_with_all_its_files_while_it_grows_and_loses_expired_segment
                 filled(dirs, 1, epoch=step // 10)
             if step == 4:
                 log.advance_log_start_to(Offset(12))
-                assert delete_expired_segments(log, 0, Offset(12), UNREPLICATED)
+                assert delete_below_start(log)
 
         assert dirs.move(NAME, "/b") is ErrorCode.NONE
         await attempt(dirs, use)

@@ -16,15 +16,14 @@ from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import append_keyed, run_in_line
 from harness.log_builder import append, content, end, flush_if_due, offsets, write
+from harness.retention import delete_below_start
 from klamm.broker.log.errors import LogCorruptError, LogDirectoryError
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.folder.meta_properties import write_meta_properties
 from klamm.broker.log.formats.text_files import write_topic_id
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
 from klamm.broker.log.views.integrity import missing_up_to
 from klamm.broker.log.views.timestamps import offset_for_timestamp
@@ -35,7 +34,7 @@ from klamm.proto.records.batch import HEADER_SIZE, batches
 pytestmark = pytest.mark.job("slow")
 
 COMPACTED_KEY = TopicIdPartition(UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43"), 0)
-CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=100, retention_ms=None)
+CONFIG = LogConfig(segment_bytes=700, index_interval_bytes=100)
 CONFIGS = {"t": CONFIG, "c": replace(CONFIG, compacted=True, min_cleanable_dirty_ratio=0.0)}
 STOPS = ("clean", "killed", "rebooted")
 RUN_MARKER = "/data/.klamm_run"
@@ -398,7 +397,7 @@ def test_segments_that_retention_has_deleted_are_not_missed(stop: str) -> None:
     disk = stopped(stop)
     log = opened(disk).logs[KEY]
     log.advance_log_start_to(Offset(base_of(segments_of(disk, "t")[2])))
-    assert delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED) == 2
+    assert delete_below_start(log) == 2
     disk.crash()
     again = opened(disk).logs[KEY]
     assert (again.log_start_offset, bool(again.damage)) == (log.log_start_offset, False)
@@ -423,7 +422,7 @@ def test_a_log_without_records_keeps_its_epoch() -> None:
     manager = opened(disk)
     log = manager.logs[KEY]
     log.advance_log_start_to(log.log_end_offset)
-    delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED)
+    delete_below_start(log)
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
     assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)

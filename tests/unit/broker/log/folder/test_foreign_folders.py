@@ -19,7 +19,7 @@ from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicPartitio
 
 IDS = {"pay": UUID("5f1c9a7e-3b42-4d86-9e07-c1a2b3d4e5f6"), "zzz": UUID("d27e40b9-81c5-4f3a-b6d8-0e9f7a6c5b43")}
 ENDS = {"pay-0": 12, "pay-1": 20, "zzz-0": 16}
-CONFIG = LogConfig(segment_bytes=700, retention_ms=None)
+CONFIG = LogConfig(segment_bytes=700)
 CHECKED, STARTS = "/data/klamm-checkpoint", "/data/log-start-offset-checkpoint"
 
 

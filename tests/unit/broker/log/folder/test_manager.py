@@ -7,7 +7,6 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 from random import Random
 from uuid import UUID, uuid4
@@ -16,13 +15,15 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem, Killed
 from harness.log_builder import append, content, offsets
+from harness.retention import expire
 from klamm.base.background import watch_failures
 from klamm.base.invariant import InvariantError, invariant
 from klamm.broker.log.errors import LogDirectoryError
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.upkeep import log_retention
+from klamm.broker.log.upkeep import deleted_segments
+from klamm.broker.replication.retention.rule import Limits
 from klamm.node.process.file_system import FileStatus
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicId, TopicIdPartition
@@ -687,19 +688,15 @@ async def test_producers_expire_at_their_own_interval_between_checkpoints(place:
     await manager.shutdown(clean=False)
 
 
-async def test_retention_runs_in_the_background_and_spares_what_is_not_committed(place: Place) -> None:
+async def test_the_segments_below_the_log_start_are_deleted_in_the_background(place: Place) -> None:
     disk, clock = place
-    high_watermark = Offset(7)
     manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
-    manager.start(lambda _: high_watermark)
+    manager.start(lambda _: Offset(20))
     await asyncio.sleep(0)
-    log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=60_000))
+    log = manager.create("t", TOPIC_ID, 0, CONFIG)
     for number in range(20):
-        append(log, b"%d" % number, timestamp=clock.wall_ms())
-    clock.advance(70_000)
-    await _until(lambda: log.log_start_offset > 0)
-    assert log.log_start_offset <= 7
-    high_watermark = Offset(20)
+        append(log, b"%d" % number)
+    log.advance_log_start_to(Offset(20))
     clock.advance(2_000)
     # Segments are given up once the new log start is on disk, and deleted a minute after that.
     await _until(lambda: len([path for path in disk.files if path.endswith(".log")]) == 1)
@@ -713,17 +710,18 @@ async def test_retention_runs_in_the_background_and_spares_what_is_not_committed
     assert (again.logs[KEY].log_start_offset, again.logs[KEY].log_end_offset) == (20, 21)
 
 
-async def test_retention_looks_soon_after_the_start_however_seldom_it_does_later(place: Place) -> None:
+async def test_segments_are_deleted_soon_after_the_start_however_seldom_that_is_done_later(place: Place) -> None:
     _, clock = place
     daily = LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=86_400_000)
     manager = opened(place, config=daily)
     manager.start(lambda _: Offset(20))
     await asyncio.sleep(0)
-    log = manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=10_000))
+    log = manager.create("t", TOPIC_ID, 0, CONFIG)
     for number in range(20):
         append(log, b"%d" % number, timestamp=clock.wall_ms())
+    log.advance_log_start_to(Offset(20))
     clock.advance(30_000)
-    await _until(lambda: log.log_start_offset == 20)
+    await _until(lambda: log.size_bytes == 0)
     await manager.shutdown(clean=False)
 
 
@@ -734,6 +732,8 @@ async def test_a_log_that_cannot_be_looked_at_does_not_end_the_work_on_the_other
     manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
     bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
     good = manager.create("good", TOPIC_ID, 1, CONFIG)
+    append(bad, b"old")
+    bad.advance_log_start_to(bad.log_end_offset)
     status = disk.status
 
     def refuse(path: str) -> FileStatus | None:
@@ -746,8 +746,9 @@ async def test_a_log_that_cannot_be_looked_at_does_not_end_the_work_on_the_other
     await asyncio.sleep(0)
     for _ in range(2):
         append(good, b"old", timestamp=clock.wall_ms())
-        clock.advance(8 * 24 * 3_600_000)
-        await _until(lambda: good.log_start_offset == good.log_end_offset)
+        good.advance_log_start_to(good.log_end_offset)
+        clock.advance(2_000)
+        await _until(lambda: good.size_bytes == 0)
     assert "retention_failed partition=bad-0" in caplog.text and "bad sector" in caplog.text
     await manager.shutdown(clean=False)
 
@@ -758,36 +759,36 @@ async def test_a_bug_in_one_job_of_the_background_ends_neither_it_nor_the_others
     disk, clock = place
     manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
     manager.create("t", TOPIC_ID, 0, CONFIG)
-    monkeypatch.setattr(log_retention, "pass_expired_segments", lambda *_, **__: 1 // 0)
+    monkeypatch.setattr(deleted_segments, "prepare_deletion", lambda *_, **__: 1 // 0)
     manager.start(lambda _: Offset(0))
     await asyncio.sleep(0)
     clock.advance(2_000)
     checkpoint = "/data/recovery-point-offset-checkpoint"
     await _until(lambda: checkpoint in disk.files)
-    assert "task_failed task=log-housekeeping-apply_retention" in caplog.text and "ZeroDivisionError" in caplog.text
+    assert "task_failed task=log-housekeeping-delete_segments" in caplog.text and "ZeroDivisionError" in caplog.text
     await manager.shutdown(clean=False)
 
 
-@pytest.mark.parametrize("step", ["pass_expired_segments", "delete_expired_segments"])
-async def test_a_bug_in_the_retention_of_one_log_does_not_keep_the_others_from_freeing_space(
+@pytest.mark.parametrize("step", ["prepare_deletion", "delete_segments"])
+async def test_a_bug_in_the_deletion_of_one_log_does_not_keep_the_others_from_freeing_space(
     step: str, place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, clock = place
     manager = opened(place)
     bad = manager.create("bad", TOPIC_ID, 0, CONFIG)
     good = manager.create("good", TOPIC_ID, 1, CONFIG)
-    real_step = getattr(log_retention, step)
+    real_step = getattr(deleted_segments, step)
     monkeypatch.setattr(
-        log_retention, step, lambda log, *rest, **named: 1 // 0 if log is bad else real_step(log, *rest, **named)
+        deleted_segments, step, lambda log, *rest, **named: 1 // 0 if log is bad else real_step(log, *rest, **named)
     )
     manager.start(lambda key: manager.logs[key].log_end_offset)
     for log in (bad, good):
         append(log, b"old", timestamp=clock.wall_ms())
-    clock.advance(8 * 24 * 3_600_000)
+        log.advance_log_start_to(log.log_end_offset)
     failed_tasks = set()
     with watch_failures(asyncio.get_running_loop(), lambda name, _: failed_tasks.add(name)):
-        assert await manager.apply_retention() == 1
-    assert good.log_start_offset == good.log_end_offset
+        assert await manager.delete_segments() == 1
+    assert good.size_bytes == 0
     assert failed_tasks == {"log-housekeeping"}
     await manager.shutdown(clean=False)
 
@@ -797,7 +798,7 @@ async def test_a_broken_invariant_in_the_background_is_fatal(place: Place, monke
     manager = opened(place, config=LogManagerConfig(checkpoint_interval_ms=20, retention_check_interval_ms=1000))
     manager.create("t", TOPIC_ID, 0, CONFIG)
     monkeypatch.setattr(
-        log_retention, "pass_expired_segments", lambda *_, **__: invariant(False, "there is a log that is none")
+        deleted_segments, "prepare_deletion", lambda *_, **__: invariant(False, "there is a log that is none")
     )
     errors: list[Exception] = []
     manager.start(lambda _: Offset(0), on_fatal=errors.append)
@@ -818,14 +819,11 @@ def test_nothing_of_a_log_is_deleted_before_its_topics_settings_are_known(place:
     log.advance_log_start_to(Offset(18))  # the segments below could go, whatever the settings are
     manager.logs.high_watermarks.attach_replicas(lambda _: Offset(20))
     clock.advance(365 * 24 * 3_600_000)
-    assert asyncio.run(manager.apply_retention()) == 0
+    assert asyncio.run(manager.delete_segments()) == 0
     assert log.segments.base_offset == 0
-    manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=None))
-    assert asyncio.run(manager.apply_retention()) > 0
+    manager.create("t", TOPIC_ID, 0, CONFIG)
+    assert asyncio.run(manager.delete_segments()) > 0
     assert log.log_start_offset == 18
-    manager.create("t", TOPIC_ID, 0, LogConfig(segment_bytes=400, retention_ms=60_000))
-    assert asyncio.run(manager.apply_retention()) > 0
-    assert log.log_start_offset == 20
 
 
 async def test_a_log_deleted_under_a_flush_does_no_harm(place: Place) -> None:
@@ -849,9 +847,9 @@ def test_a_deleted_segment_that_a_power_failure_brings_back_costs_no_later_recor
     manager = filled(place)
     log = manager.logs[KEY]
     asyncio.run(log.flush())
-    log.update_config(replace(CONFIG, retention_ms=None, retention_bytes=500))
+    assert expire(log, 0, 20, Limits(retention_bytes=500))
     manager.logs.high_watermarks.attach_replicas(lambda _: Offset(20))
-    assert asyncio.run(manager.apply_retention()) > 1
+    assert asyncio.run(manager.delete_segments()) > 1
     before = content(log)
     assert before
     path = f"/data/t-0/{0:020d}.log"

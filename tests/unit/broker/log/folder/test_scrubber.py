@@ -11,7 +11,7 @@ from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.proto.identifiers import BrokerId
 
-CONFIG = LogConfig(segment_bytes=200, retention_ms=None)
+CONFIG = LogConfig(segment_bytes=200)
 SLOW = LogManagerConfig(scrub_bytes_per_second=30_000)  # about five seconds for each segment
 
 

@@ -9,13 +9,12 @@ import pytest
 from harness.committed_reader import read_committed
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import DIRECTORY, append, end, new_log, reopened, write
+from harness.retention import delete_below_start
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers import transaction_index
 from klamm.broker.log.producers.aborted_transactions import AbortedTransactions
 from klamm.broker.log.producers.open_transactions import AbortMarker
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import Offset
 
@@ -88,7 +87,7 @@ def test_each_segment_has_its_own_and_loses_it_with_retention() -> None:
     assert set(indexes(disk)) <= set(bases)
     assert sum(map(len, indexes(disk).values())) == 40 * 34
     log.advance_log_start_to(Offset(bases[9]))
-    delete_expired_segments(log, 0, log.log_end_offset, UNREPLICATED)
+    delete_below_start(log)
     assert min(indexes(disk)) >= bases[9]
     log.truncate_fully_and_start_at(Offset(7))
     assert not indexes(disk)

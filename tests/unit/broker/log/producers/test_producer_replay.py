@@ -9,14 +9,13 @@ from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import run_in_line
 from harness.log_builder import NOW_MS, append, content, end, new_log, reopened, write
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.segments import segment_scan
 from klamm.broker.log.upkeep.log_repair import LogRepair
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece
 from klamm.broker.log.views.copy_source import producers_at
 from klamm.proto.identifiers import Offset
@@ -234,7 +233,7 @@ def test_a_rebuild_does_not_trust_a_snapshot_that_lacks_batches_of_a_deleted_seg
     start = log.log_end_offset
     append(log)
     log.advance_log_start_to(start)
-    assert delete_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED) == 1
+    assert apply_retention(log, NOW_MS, log.log_end_offset) == 1
     if restarts:
         log = reopened(disk, CONFIG, log_start_offset=start, kept_power=True)
     run_in_line(LogRepair(log).rebuild_state())

@@ -10,13 +10,12 @@ from crc32c import crc32c
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, expire, new_log, reopened
 from harness.record_batches import record_batch
+from harness.retention import apply_retention
 from hypothesis import given
 from hypothesis import strategies as st
 from klamm.broker.log.errors import CorruptFileError
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.producers import producer_state
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER, ProducerStates
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.proto.errors import InvalidProducerEpochError, InvalidRecordError, OutOfOrderSequenceNumberError
 from klamm.proto.identifiers import Offset
 from klamm.proto.records.batch import TRANSACTIONAL_FLAG, RecordBatchHeader, parse_header
@@ -329,7 +328,7 @@ def test_retention_forgets_no_producer() -> None:
     log = new_log(FakeFileSystem())
     for number in range(30):
         append(log, b"%d" % number, producer_id=number // 10, base_sequence=number % 10, timestamp=number)
-    assert delete_expired_segments(log, 10**15, Offset(30), UNREPLICATED) > 3
+    assert apply_retention(log, 10**15, Offset(30)) > 3
     assert log.log_start_offset == 30
     with pytest.raises(OutOfOrderSequenceNumberError):
         append(log, b"gap", producer_id=0, base_sequence=11)
@@ -373,7 +372,7 @@ def test_without_a_snapshot_what_retention_took_may_have_held_any_producer(snaps
     log = new_log(disk)
     for number in range(30):
         append(log, b"%d" % number, producer_id=4, base_sequence=number)
-    delete_expired_segments(log, 10**15, Offset(20), UNREPLICATED)
+    apply_retention(log, 10**15, Offset(20))
     assert log.segments.base_offset > 0
     log.close()
     if not snapshots:

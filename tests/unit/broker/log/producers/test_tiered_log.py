@@ -2,13 +2,12 @@
 
 import pytest
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
+from harness.retention import delete_below_start
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.copy_source import producers_at
 from klamm.proto.identifiers import Offset
 
-TIERED = LogConfig(segment_bytes=100, retention_ms=None, retention_bytes=0, is_tiered=True)
+TIERED = LogConfig(segment_bytes=100, keeps_old_producers=True)
 
 
 @pytest.mark.parametrize("is_missing", [False, True])
@@ -24,7 +23,7 @@ def test_segments_stay_until_an_intact_snapshot_has_their_producers(is_missing: 
         disk.disk.flip_bit(path, 100)
 
     for uploaded_below, deleted in ((1, 0), (2, 2)):
-        limits = UNREPLICATED._replace(uploaded_below=Offset(uploaded_below))
-        count = delete_expired_segments(log, 2_000, log.log_end_offset, limits)
+        log.delete_below(Offset(uploaded_below))
+        count = delete_below_start(log)
         assert sorted(run_in_line(producers_at(log, uploaded_below))) == list(range(uploaded_below))
         assert count == deleted

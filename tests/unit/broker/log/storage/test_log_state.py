@@ -1,14 +1,12 @@
 """Rule 40: the state file of a log survives torn writes and a full disk, and is rebuilt if it is lost or old."""
 
-from dataclasses import replace
-
 import pytest
 from harness.fake_file_system import FakeFileSystem
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line
 from harness.log_builder import DIRECTORY, NOW_MS, SMALL, append, content, is_complete_below, new_log, reopened
+from harness.retention import apply_retention
 from klamm.broker.log.formats.state_file import STATE_FILE, Doubt, FoundState, read_state
-from klamm.broker.log.log_table import UNREPLICATED
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.identifiers import Offset
 
 STATE = f"{DIRECTORY}/{STATE_FILE}"
@@ -53,11 +51,11 @@ def test_one_damaged_slot_loses_nothing_and_is_rewritten(slot: int, is_unreadabl
 @pytest.mark.parametrize("overwrites_in_place", [True, False])
 def test_retention_frees_a_full_disk(overwrites_in_place: bool) -> None:
     disk = FakeFileSystem()
-    log = new_log(disk, replace(SMALL, retention_ms=1))
+    log = new_log(disk, SMALL)
     for _ in range(20):
         append(log, b"v" * 20)
     disk.capacity, disk.overwrites_in_place = 0, overwrites_in_place
-    assert delete_expired_segments(log, NOW_MS, Offset(12), UNREPLICATED) == 3
+    assert apply_retention(log, NOW_MS, Offset(12), Limits(retention_ms=1)) == 3
     assert read_state(disk, DIRECTORY).stored.log_start_offset == (12 if overwrites_in_place else 0)
 
 

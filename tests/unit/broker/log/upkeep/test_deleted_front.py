@@ -11,11 +11,12 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.upkeep.deleted_front import free_deleted_front
 from klamm.broker.log.upkeep.log_repair import LogRepair
 from klamm.broker.monitoring.disk_watch import check_log_dirs
+from klamm.cluster.topic_config import TopicConfig
 from klamm.node.process.file_system import DiskSpace
 from klamm.proto.errors import ErrorCode
 from klamm.proto.identifiers import Offset, TopicId
 
-CONFIG = LogConfig(retention_ms=None)
+CONFIG = LogConfig()
 BATCH_BYTES = 100_000
 KEPT_BYTES_MAX = 5 * BATCH_BYTES
 
@@ -46,7 +47,9 @@ def test_the_status_ranks_topics_by_what_the_disk_holds(has_holes: bool, largest
             dirs = opened(disk)
         for gauge in dirs.gauges:
             gauge.measured(DiskSpace(100 << 20, 9 << 20), 0)
-        [finding] = check_log_dirs(SimpleNamespace(working=dirs.working, failures={}))
+        [finding] = check_log_dirs(
+            SimpleNamespace(working=dirs.working, failures={}), lambda _: TopicConfig.resolve({})
+        )
         assert finding.message.endswith(largest)
 
     run_in_line(main())

@@ -10,17 +10,17 @@ from harness.fake_file_system import FakeFileSystem, Killed
 from harness.keyed_logs import CleanedDisk, append_keyed, run_in_line, table
 from harness.log_builder import DIRECTORY, NOW_MS, append, content, end, new_log, offsets, reopened, write
 from harness.record_batches import record_batch
+from harness.retention import expire
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.formats.epoch_cache import EpochCache, EpochEntry
 from klamm.broker.log.formats.text_files import DAMAGE_FILE, read_topic_id
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_repair import LogRepair
-from klamm.broker.log.upkeep.log_retention import pass_expired_segments
 from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece, empty_piece, epochs_with
 from klamm.broker.log.upkeep.scrub import scrub_log
 from klamm.broker.log.views.timestamps import offset_for_timestamp
+from klamm.broker.replication.retention.rule import Limits
 from klamm.node.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -340,11 +340,10 @@ def test_retention_waits_at_a_range_that_may_be_repaired() -> None:
     HARMS["bit"](disk, _path(log, 1))
     _scrub(log)
     base_offset = list(log.segments)[1].base_offset
-    log.update_config(LogConfig(retention_ms=1))
-    pass_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED)
+    expire(log, NOW_MS, log.log_end_offset, Limits(retention_ms=1))
     assert log.log_start_offset == base_offset
     log.damage.unrepairable = frozenset(log.damage.ranges)
-    pass_expired_segments(log, NOW_MS, log.log_end_offset, UNREPLICATED)
+    expire(log, NOW_MS, log.log_end_offset, Limits(retention_ms=1))
     assert log.log_start_offset == log.log_end_offset and not log.damage
 
 

@@ -11,15 +11,14 @@ import pytest
 from harness.fake_clock import FakeClock
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, end, write
+from harness.retention import apply_retention
 from klamm.broker.log.folder.config import LogManagerConfig
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_entry import CHUNK_PRODUCERS
 from klamm.broker.log.producers.producer_snapshots import _WITHIN_MAX
 from klamm.broker.log.upkeep import producer_expiry
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.upkeep.producer_expiry import expire_producers
 from klamm.node.process.time_slice import TimeSlice
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition
@@ -250,7 +249,7 @@ def test_a_power_failure_after_a_clean_stop_keeps_the_producers_of_deleted_segme
     log = broker.log
     log.roll(broker.clock.wall_ms())
     log.advance_log_start_to(log.log_end_offset)
-    assert delete_expired_segments(log, broker.clock.wall_ms(), log.log_end_offset, UNREPLICATED) == 1
+    assert apply_retention(log, broker.clock.wall_ms(), log.log_end_offset) == 1
     asyncio.run(log.flush())
     broker.clock.advance(1)
     asyncio.run(broker.manager.shutdown())

@@ -8,8 +8,8 @@ from contextlib import suppress
 import pytest
 from harness.damaged_replicas import COUNT, Replicas, simulated
 from harness.fake_file_system import FakeFileSystem
+from harness.retention import delete_below_start
 from harness.three_replicas import NO_SYNCS
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.replication.problems import ProblemKind
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import BrokerId, Offset
@@ -107,8 +107,8 @@ def test_retention_goes_on_in_a_log_that_has_lost_its_folder() -> None:
         log.advance_log_start_to(Offset(COUNT))
         lose(replicas, FOLDER)
         with suppress(KafkaStorageError):
-            delete_expired_segments(log, now_ms, Offset(COUNT), replicas[2].limits())
-        delete_expired_segments(log, now_ms, Offset(COUNT), replicas[2].limits())
+            delete_below_start(log, now_ms)
+        delete_below_start(log, now_ms)
         assert (log.segments.base_offset, log.failure) == (COUNT, None)
 
     simulated(test)

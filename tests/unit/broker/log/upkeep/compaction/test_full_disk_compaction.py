@@ -10,6 +10,7 @@ from harness.keyed_logs import COMPACTED, CleanedDisk, append_keyed, keyed_batch
 from klamm.base.units import parse_size_bytes
 from klamm.broker.monitoring.compaction_watch import CompactionWatch
 from klamm.broker.monitoring.disk_watch import check_log_dirs
+from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.records.transaction_marker import TransactionMarker
 
 RESERVE = 400_000
@@ -49,7 +50,12 @@ class FullDisk(CleanedDisk):
         self.manager.disk.measure()
 
     def messages(self) -> list[str]:
-        findings = [*check_log_dirs(SimpleNamespace(working=[self.manager], failures={}))]
+        findings = [
+            *check_log_dirs(
+                SimpleNamespace(working=[self.manager], failures={}),
+                lambda _: TopicConfig.resolve({"cleanup.policy": "compact"}),
+            )
+        ]
         findings += asyncio.run(CompactionWatch(lambda: [self.manager]).check(0))
         return [finding.message for finding in findings]
 

@@ -22,16 +22,16 @@ from harness.keyed_logs import (
     table,
 )
 from harness.log_builder import expire
+from harness.retention import apply_retention, delete_below_start
 from klamm.broker.log.formats.text_files import CLEANER_CHECKPOINT, read_offsets
 from klamm.broker.log.log_config import LogConfig
-from klamm.broker.log.log_table import UNREPLICATED
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.broker.log.storage.log_events import LogCompacted, LogEvent
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
 from klamm.broker.log.views.timestamps import max_timestamp
+from klamm.broker.replication.retention.rule import Limits
 from klamm.cluster.topic_config import TopicConfig
 from klamm.node.clocks.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
 from klamm.proto.errors import KafkaStorageError, OutOfOrderSequenceNumberError
@@ -39,6 +39,7 @@ from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition, Topic
 from klamm.proto.records.batch import HEADER_SIZE, batches, check_batch, parse_header, set_max_timestamp
 
 DAY_MS = 86_400_000
+ONLY_COMPACTED = TopicConfig.resolve({"cleanup.policy": "compact"})
 
 
 def test_one_that_is_dirty_again_at_once_keeps_no_other_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,7 +120,6 @@ def test_a_quiet_log_is_compacted_after_the_lag_whatever_its_timestamps(timestam
     config = replace(COMPACTED, min_cleanable_dirty_ratio=1.0, max_compaction_lag_ms=7 * DAY_MS)
     disk = CleanedDisk(config=config)
     disk.disk.now_ms = disk.clock.wall_ms()
-    disk.manager.logs.attach_replicas(lambda _: UNREPLICATED._replace(is_leader=False), None)
     append_keyed(disk.log, (b"ann", b"street"), (b"bob", b"lane"), (b"ann", None), timestamp=timestamp)
     disk.clock.advance(7 * DAY_MS)
     assert not disk.clean() and disk.log.segment_count == 1
@@ -454,7 +454,9 @@ def test_deleted_records_do_not_come_back_and_their_segments_go() -> None:
     disk.log.advance_log_start_to(Offset(50))
     assert disk.clean()
     assert all(record.offset >= 50 for record in records(disk.log))
-    delete_expired_segments(disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset, UNREPLICATED)
+    apply_retention(
+        disk.log, disk.clock.wall_ms() + 10 * DAY_MS, disk.log.log_end_offset, Limits.of_disk(ONLY_COMPACTED)
+    )
     first, second = list(disk.log.segments)[:2]
     assert first.base_offset <= 50 < second.base_offset
     assert disk.log.log_start_offset == 50  # and the age of records does not count
@@ -465,12 +467,12 @@ def test_deleted_records_do_not_come_back_and_their_segments_go() -> None:
 
 
 def test_compact_and_delete_does_both() -> None:
-    disk = filled({"retention_ms": 1_000})
+    disk = filled()
     assert disk.clean()
     count, end = disk.log.segment_count - 2, disk.log.segments.active.base_offset
     last = list(disk.log.segments)[count]
     now_ms = last.largest[0] + 1_000
-    assert delete_expired_segments(disk.log, now_ms, disk.log.log_end_offset, UNREPLICATED) == count
+    assert apply_retention(disk.log, now_ms, disk.log.log_end_offset, Limits(retention_ms=1_000)) == count
     assert disk.log.log_start_offset == last.base_offset < end
     check_invariants(disk.log)
 
@@ -709,7 +711,7 @@ def apply(change: str, disk: CleanedDisk, bases: list[int]) -> None:
         disk.log.truncate_fully_and_start_at(Offset(1_000))
     elif change == "retain":
         disk.log.advance_log_start_to(Offset(bases[2]))
-        delete_expired_segments(disk.log, 0, disk.log.log_end_offset, UNREPLICATED)
+        delete_below_start(disk.log)
     elif change == "delete":
         disk.manager.delete(KEY)
     else:

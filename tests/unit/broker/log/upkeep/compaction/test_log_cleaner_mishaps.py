@@ -21,13 +21,13 @@ from harness.keyed_logs import (
     table,
 )
 from harness.log_builder import is_complete_below
-from klamm.broker.log.log_table import UNREPLICATED
+from harness.retention import apply_retention
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.cleaner_config import LogCleanerConfig
 from klamm.broker.log.upkeep.compaction.cleaning import Cleaning, Pace
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY, OffsetMap
-from klamm.broker.log.upkeep.log_retention import delete_expired_segments
+from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.identifiers import LeaderEpoch, Offset, TopicIdPartition
 from klamm.proto.records.batch import HEADER_SIZE, parse_header, signed_batch
 
@@ -211,15 +211,15 @@ def test_a_higher_rate_ends_the_pause_of_a_running_compaction(monkeypatch: pytes
 def test_retention_that_takes_what_is_being_cleaned_is_no_failure(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    disk = CleanedDisk(config=replace(COMPACTED, retention_ms=1_000))
+    disk = CleanedDisk()
     fill(disk.log)
     disk.flush()
     map_offsets = Cleaning.map_offsets
 
     def meanwhile(cleaning: Cleaning, *arguments: Any) -> OffsetMap:
         offsets = map_offsets(cleaning, *arguments)
-        delete_expired_segments(
-            disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset, UNREPLICATED
+        apply_retention(
+            disk.log, disk.clock.wall_ms() + DAY_MS, disk.log.segments.active.base_offset, Limits(retention_ms=1_000)
         )
         return offsets
 

@@ -1,7 +1,7 @@
 """What the leader of a partition concludes from the coordinators' answers about unfinished jobs."""
 
 from harness.share_leader import ShareLeader, with_share_leader
-from klamm.broker.shares.job_retention import JobRetention
+from klamm.broker.shares.job_holds import JobHolds
 from klamm.broker.shares.snapshot_codec import encode_snapshot
 from klamm.broker.shares.stored_state import Snapshot
 from klamm.cluster.topic_names import OFFSETS_TOPIC
@@ -16,8 +16,8 @@ async def finished_below(leader: ShareLeader, response: ShareStateResponse | Non
         return response
 
     replicas = leader.broker.replica_manager
-    retention = JobRetention(replicas, ask, lambda: leader.broker.cluster.image, leader.share_manager.context.clock)
-    return list((await retention.finished_below([replicas.partitions.get("t", 0)])).values())
+    holds = JobHolds(replicas.partitions, ask, lambda: leader.broker.cluster.image)
+    return list((await holds.finished_below([replicas.partitions.get("t", 0)])).values())
 
 
 def answer(*starts: Snapshot, shards: tuple[int, ...] = (0, 1)) -> ShareStateResponse:
