@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 from ...proto.identifiers import Offset
 from .formats.epoch_cache import EpochCache
 from .integrity.damage import FoundDamage
+from .log_start import LogStart
 from .producers.aborted_transactions import AbortedTransactions
 from .producers.producer_snapshots import ProducerSnapshots
 from .producers.producer_state import ProducerStates
@@ -40,7 +41,7 @@ class LogParts(NamedTuple):
     producer_states: ProducerStates
     snapshots: ProducerSnapshots
     aborted: AbortedTransactions
-    log_start_offset: Offset
+    start: LogStart
     log_end_offset: Offset
     recovery_point: Offset
     state: LogState

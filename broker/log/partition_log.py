@@ -56,7 +56,8 @@ class PartitionLog:
         self.shortening: Final = parts.shortening  # what recovery found when the log was opened
 
         self.storage: Final = storage
-        self.offsets: Final = LogOffsets(parts.log_start_offset, parts.log_end_offset)
+        self.start: Final = parts.start
+        self.offsets: Final = LogOffsets(parts.log_end_offset)
         self.segments: Final = parts.segments
         self.state: Final = parts.state
         self.epoch_cache: Final = parts.epoch_cache
@@ -72,22 +73,25 @@ class PartitionLog:
     def _build_parts(self, parts: LogParts) -> None:
         """Creates the other parts. Each one knows only those before it."""
         storage, offsets, segments, state = self.storage, self.offsets, self.segments, self.state
-        epoch_cache, snapshots, aborted = self.epoch_cache, self.snapshots, self.aborted
+        start, epoch_cache, snapshots, aborted = self.start, self.epoch_cache, self.snapshots, self.aborted
         self.compaction = CompactionProgress(storage, state, epoch_cache)
-        self.damage = LogDamage(storage, segments, epoch_cache, state, offsets)
-        self.lost_files = LostFiles(storage, segments, self.damage, offsets, state)
+        self.damage = LogDamage(storage, segments, epoch_cache, state, start, offsets)
+        self.lost_files = LostFiles(storage, segments, self.damage, start, state)
         self.summaries = Summaries(storage, segments, epoch_cache, aborted, snapshots, state, self.damage)
         self.reader = LogReader(storage, segments, epoch_cache, state, self.damage)
-        self.producers = LogProducers(parts.producer_states, snapshots, offsets, segments, state, self.damage, storage)
+        self.producers = LogProducers(
+            parts.producer_states, snapshots, start, offsets, segments, state, self.damage, storage
+        )
         aborted.log_opened(
             self.producers.find_abort_markers, partial(self.damage.check_rebuilt_aborts, snapshots.latest_up_to)
         )
-        self.unsynced = Unsynced(storage, offsets, segments, aborted, state, self.lost_files, parts.recovery_point)
+        self.unsynced = Unsynced(
+            storage, start, offsets, segments, aborted, state, self.lost_files, parts.recovery_point
+        )
         if parts.epochs_unsynced:
             self.unsynced.epochs_written(synced=False)
-        if state.is_ahead_of_checkpoint:
-            self.unsynced.start_written(segments.base_offset)
-        self.checkpointed = CheckpointedLog(offsets, self.unsynced, state, epoch_cache, self.compaction)
+        start.log_opened(segments.base_offset)
+        self.checkpointed = CheckpointedLog(start, offsets, self.unsynced, state, epoch_cache, self.compaction)
         self.checkpoint = LogCheckpoint(self.checkpointed)
         self.epochs = LeaderEpochs(epoch_cache, storage, self.unsynced, is_owed=parts.epochs_owed)
         self.inactive_segments = InactiveSegments(storage, segments, self.reader, snapshots, aborted, state)
@@ -112,6 +116,7 @@ class PartitionLog:
         )
         self._truncation = Truncation(
             storage=storage,
+            start=start,
             offsets=offsets,
             segments=segments,
             inactive_segments=self.inactive_segments,
@@ -132,7 +137,7 @@ class PartitionLog:
 
     @override
     def __repr__(self) -> str:
-        return f"PartitionLog({self.topic_partition}, {self.offsets.start}..{self.offsets.end})"
+        return f"PartitionLog({self.topic_partition}, {self.start.offset}..{self.offsets.end})"
 
     @property
     def topic_id(self) -> TopicId:
@@ -140,7 +145,7 @@ class PartitionLog:
 
     @property
     def log_start_offset(self) -> Offset:
-        return self.offsets.start
+        return self.start.offset
 
     @property
     def log_end_offset(self) -> Offset:
@@ -302,14 +307,14 @@ class PartitionLog:
             raise self.storage.failed()
         epoch = self.epoch_cache.epoch_for_offset(self.offsets.end - 1) or 0
         try:
-            is_empty = self.segments.is_empty or self.offsets.start == self.offsets.end
+            is_empty = self.segments.is_empty or self.start.offset == self.offsets.end
             end_of_log = LogEnd(self.offsets.end, epoch, is_empty)
             headers, has_gap = checked_headers(records, end_of_log, gaps=gaps)
         except CorruptRecordError as error:
             raise CorruptRecordError(f"{self.topic_partition}: {error}") from error
         if not headers:
             return
-        log_start_offset = self.offsets.start
+        log_start_offset = self.start.offset
         restarts = headers[0].base_offset < self.offsets.end
         if restarts:
             # The log is still empty and begins in the middle of this batch, because the leader's log start is there.
@@ -330,11 +335,11 @@ class PartitionLog:
                 self._sync_if_due()
             # Restore the log start, which may lie inside the first batch. If the append failed, it must not pass the
             # log end.
-            self.offsets.move_start(min(log_start_offset, self.offsets.end))
+            self.start.move_to(min(log_start_offset, self.offsets.end))
             if headers[0].base_offset < log_start_offset:
-                self.epochs.truncate_from_start(self.offsets.start)
+                self.epochs.truncate_from_start(self.start.offset)
         if restarts:
-            self._write_start(self.offsets.start)
+            self._write_start(self.start.offset)
 
     def roll(self, now_ms: int) -> None:
         """Begins a new segment now, unless the active one is empty.
@@ -355,7 +360,7 @@ class PartitionLog:
         """Returns the end of what a consumer with isolation.level=read_committed may read."""
         transactions = self.producers.states.transactions
         stable_offset = transactions.last_stable_offset(high_watermark) if transactions.any else high_watermark
-        return max(stable_offset, self.offsets.start)
+        return max(stable_offset, self.start.offset)
 
     def aborted_transactions(self, start: Offset, end: Offset) -> list[AbortedTransaction]:
         """Returns the aborted transactions with records from `start` to `end`, in the order of their first offsets.
@@ -431,9 +436,9 @@ class PartitionLog:
         :raises LogCorruptError: `offset` is in a damaged range. (Intact batches before one are returned.)
         :raises KafkaStorageError: the disk failed.
         """
-        if not self.offsets.start <= offset <= self.offsets.end:
+        if not self.start.offset <= offset <= self.offsets.end:
             raise OffsetOutOfRangeError(
-                f"{self.topic_partition}: offset {offset} is not in {self.offsets.start}..{self.offsets.end}"
+                f"{self.topic_partition}: offset {offset} is not in {self.start.offset}..{self.offsets.end}"
             )
         if offset >= end_offset or offset == self.offsets.end:
             return b""
@@ -474,10 +479,8 @@ class PartitionLog:
 
         :param due_ms: the time at which the records were too old, or 0 if the deletion does not depend on a clock
         """
-        if due_ms:
-            self.state.deleted_by_age(due_ms)
-        elif offset >= self.offsets.start:
-            self.state.deleted_regardless_of_age()
+        if offset >= self.start.offset:
+            self.start.deletion_is_due(due_ms)
         return self.advance_log_start_to(offset)
 
     def advance_log_start_to(self, offset: Offset, *, at_once: bool = False) -> bool:
@@ -492,40 +495,37 @@ class PartitionLog:
         """
         if offset > self.offsets.end:
             raise OffsetOutOfRangeError(f"{self.topic_partition}: log start {offset} would pass {self.offsets.end}")
-        moves = offset > self.offsets.start
+        moves = offset > self.start.offset
         if moves:
-            self.offsets.move_start(offset)
+            self.start.move_to(offset)
             self.storage.note_change()
             self.epochs.truncate_from_start(offset)
-        self.state.explain(offset, self.offsets.start)
+        self.start.explain(offset)
         self._write_start(offset)
-        if at_once and (moves or self.checkpoint.owes_start):
-            self.checkpoint.set_start_owed(True)  # if the write fails, a later call repeats it
+        if at_once and (moves or self.start.owes_checkpoint):
+            self.start.set_checkpoint_owed(True)  # if the write fails, a later call repeats it
             try:
                 self.checkpoint.write()
-                self.state.store_log_start(self.offsets.start)
+                self.start.store()
             except OSError as error:
                 raise self.lost_files.error("cannot write a checkpoint", error) from error
-            self.checkpoint.set_start_owed(False)
+            self.start.set_checkpoint_owed(False)
         return moves
 
     def _write_start(self, offset: Offset) -> None:
         """Notes in the state file that the records below `offset` are deleted, and has a thread sync that."""
-        previous = Offset(max(self.state.stored.hidden_below, self.segments.base_offset))
-        if offset > previous:
-            try:
-                self.state.write_log_start(self.offsets.start, hidden_below=offset)
-            except OSError as error:
-                raise self.lost_files.error("cannot write the log start", error) from error
-            self.unsynced.start_written(previous)
+        try:
+            self.start.hide_below(offset, self.segments.base_offset)
+        except OSError as error:
+            raise self.lost_files.error("cannot write the log start", error) from error
         if self.unsynced.owes_start:
             self.sync()
 
     @property
     def stored_start_offset(self) -> Offset:
         """The log start that may be acknowledged. It is behind `log_start_offset` while a sync is owed."""
-        synced = self.unsynced.synced_start
-        start = self.offsets.start
+        synced = self.start.synced
+        start = self.start.offset
         return min(synced, start) if synced is not None and self.unsynced.owes_start else start
 
     # -- sync

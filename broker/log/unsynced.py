@@ -21,6 +21,7 @@ from .errors import DescriptorsExhaustedError, lacks_descriptors
 from .formats.text_files import LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA
 from .integrity.lost_files import LostFiles
 from .log_config import LogConfig
+from .log_start import LogStart
 from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
@@ -58,6 +59,7 @@ class Unsynced:
     def __init__(
         self,
         storage: LogStorage,
+        start: LogStart,
         offsets: LogOffsets,
         segments: SegmentList,
         aborted: AbortedTransactions,
@@ -67,6 +69,7 @@ class Unsynced:
     ) -> None:
         self.storage: Final = storage
         self._file_system = storage.file_system
+        self._start = start
         self._offsets = offsets
         self._segments = segments
         self._aborted = aborted
@@ -80,8 +83,6 @@ class Unsynced:
         self._is_all_wanted = False
         self._epochs_written = 0  # counts writes of the epoch checkpoint
         self._epochs_synced = 0  # the value of the counter that was synced last
-        self._starts_written = 0  # counts the new log starts in the state file
-        self.synced_start: Offset | None = None  # a log start that is on disk, while a later one waits for a flush
         self._own_name_synced = False
         # The last segment, and the value of the counter, whose names a flush has synced. A new checkpoint is renamed.
         self._segment_named: Segment | None = None
@@ -126,7 +127,7 @@ class Unsynced:
     @property
     def owes_start(self) -> bool:
         """True if the log start needs a sync before a deletion is acknowledged."""
-        return self.synced_start is not None and self._flush_messages is not None
+        return self._start.synced is not None and self._flush_messages is not None
 
     @property
     def is_due(self) -> bool:
@@ -168,12 +169,6 @@ class Unsynced:
         self.storage.note_change()
         if synced:
             self._epochs_synced = self._epochs_written
-
-    def start_written(self, previous: Offset) -> None:
-        """Notes that the state file has a later log start than `previous`, which the next flush syncs."""
-        self._starts_written += 1
-        if self.synced_start is None or previous < self.synced_start:
-            self.synced_start = previous
 
     def sync_epochs(self) -> None:
         """Returns once the epoch checkpoint is on the disk; may be called in a thread.
@@ -273,7 +268,7 @@ class Unsynced:
         :raises KafkaStorageError: see `failed`.
         """
         storage = self.storage
-        if storage.closed or (self.synced_start is None and not self.lacks(target)):
+        if storage.closed or (self._start.synced is None and not self.lacks(target)):
             return None
         if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
             raise storage.failed()
@@ -301,7 +296,7 @@ class Unsynced:
             plan.truncation, self._truncation = self._truncation, None
         plan.target = target
         plan.epochs_written = self._epochs_written
-        plan.starts_written = self._starts_written
+        plan.starts_written = self._start.writes
         plan.hidden_below = self._state.stored.hidden_below
         for segment in segments[:SEGMENTS_MAX]:
             self._plan_segment(plan, segment)
@@ -380,10 +375,8 @@ class Unsynced:
         self._epochs_named = plan.epochs_written
         self._segment_named = plan.last_segment
         self._own_name_synced = True
-        if plan.starts_written == self._starts_written:
-            self.synced_start = None
-        elif self._truncation is None:  # a truncation may have lowered the log start
-            self.synced_start = Offset(plan.hidden_below)
+        if self._start.synced is not None:
+            self._start.sync_ended(plan.starts_written, plan.hidden_below, was_truncated=self.truncation_pending)
         target = plan.target
         if self._truncation is None:
             self._state.set_truncation_pending(False)

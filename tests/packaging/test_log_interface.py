@@ -29,3 +29,16 @@ def test_no_other_code_reaches_through_a_log() -> None:
     uses = {str(path.relative_to(ROOT)): parts_used(path.read_text(encoding="utf-8"), parts) for path in paths}
     assert {"state", "damage", "segments"} <= parts
     assert not {path: found for path, found in uses.items() if found}
+
+
+def test_one_file_writes_the_start_into_the_state_file() -> None:
+    fields = {"log_start_offset", "explained_to", "due_ms", "hidden_below"}
+    writers = set()
+    for path in (ROOT / "broker/log").rglob("*.py"):
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            is_state = isinstance(node, ast.Call) and ast.unparse(node.func).endswith(
+                ("stored._replace", "StoredState")
+            )
+            if is_state and fields & {keyword.arg for keyword in node.keywords}:
+                writers.add(path.name)
+    assert writers == {"log_start.py"}

@@ -4,6 +4,7 @@ from typing import Final
 
 from ....proto.identifiers import Offset, TopicIdPartition
 from ..formats.epoch_cache import EpochCache, EpochEntry
+from ..log_start import LogStart
 from ..storage.compaction_progress import CompactionProgress
 from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
@@ -16,6 +17,7 @@ class CheckpointedLog:
 
     def __init__(
         self,
+        start: LogStart,
         offsets: LogOffsets,
         unsynced: Unsynced,
         state: LogState,
@@ -24,6 +26,7 @@ class CheckpointedLog:
     ) -> None:
         self.storage: Final = unsynced.storage
         self.name: Final = unsynced.storage.topic_partition
+        self.start: Final = start
         self.offsets: Final = offsets
         self.compaction: Final = compaction
         self._unsynced = unsynced

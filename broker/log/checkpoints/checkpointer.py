@@ -138,7 +138,7 @@ class Checkpointer:
         recovery_point = log.recovery_point
         cleaned_to = log.compaction.cleaned_to
         if (truncation := self._truncations.get(log)) is not None:
-            high_watermark = max(min(high_watermark, truncation.offset), log.offsets.start)
+            high_watermark = max(min(high_watermark, truncation.offset), log.start.offset)
             recovery_point = min(recovery_point, high_watermark)
             cleaned_to = min(cleaned_to, truncation.offset)
         if high_watermark < log.offsets.end:
@@ -167,15 +167,15 @@ class Checkpointer:
 
     # -- asking beforehand
 
-    def prepare_truncation(self, log: CheckpointedLog, offset: Offset, *, owes_start: bool) -> bool:
+    def prepare_truncation(self, log: CheckpointedLog, offset: Offset) -> bool:
         """Returns True if a truncation to `offset` should wait for `checkpoint`, which then writes what it needs."""
         truncation = self._truncations.pop(log, None)
         if truncation is not None and truncation.expires_ms is not None and truncation.offset <= offset:
             log.storage.note_change()
             return False
         is_committed = offset < max(self.high_watermarks.of(log), log.compaction.cleaned_to)
-        is_flushed = offset < log.recovery_point and self.files.are_past(log.name, offset, log.offsets.start)
-        if not (is_committed or is_flushed or owes_start):
+        is_flushed = offset < log.recovery_point and self.files.are_past(log.name, offset, log.start.offset)
+        if not (is_committed or is_flushed or log.start.owes_checkpoint):
             return False
         self._truncations[log] = _Truncation(offset)
         log.storage.note_change()
@@ -200,7 +200,7 @@ class Checkpointer:
         logs = self._logs.values()
         return CheckpointedOffsets(
             recovery_points={log.name: log.recovery_point for log in logs},
-            log_starts={log.name: log.offsets.start for log in logs},
+            log_starts={log.name: log.start.offset for log in logs},
             high_watermarks=dict(self.high_watermarks.noted),
             cleaned={log.name: log.compaction.cleaned_to for log in logs if log.compaction.cleaned_to},
             facts={log.name: log.facts() for log in logs},
@@ -225,7 +225,7 @@ class Checkpointer:
         return (
             facts is not None
             and facts.missing_up_to == log.missing_up_to
-            and offsets.log_starts[name] == log.offsets.start
+            and offsets.log_starts[name] == log.start.offset
             and offsets.recovery_points[name] <= log.recovery_point
             and offsets.high_watermarks.get(name, 0) <= self.high_watermarks.of(log)
             and offsets.cleaned.get(name, 0) <= log.compaction.cleaned_to
@@ -241,7 +241,7 @@ class Checkpointer:
 
         :raises OSError: the disk failed.
         """
-        if not self.files.are_past(log.name, log.recovery_point, log.offsets.start):
+        if not self.files.are_past(log.name, log.recovery_point, log.start.offset):
             return
         self.high_watermarks.note(self._logs.values())
         offsets = self.offsets()
@@ -269,14 +269,14 @@ class _NotedOffsets:
         if (
             self._high_watermarks.get(name) == high_watermark
             and self._recovery_points[name] == recovery_point
-            and self._log_starts[name] == log.offsets.start
+            and self._log_starts[name] == log.start.offset
             and self._cleaned.get(name, 0) == cleaned_to
             and self._facts[name] == facts
         ):
             return
         self._copy = None
         self._recovery_points[name] = recovery_point
-        self._log_starts[name] = log.offsets.start
+        self._log_starts[name] = log.start.offset
         self._high_watermarks[name] = high_watermark
         self._facts[name] = facts
         if cleaned_to:

@@ -24,8 +24,8 @@ class HighWatermarks:
         """Returns the high watermark of a log, which is always within it."""
         known = None if self._of_replica is None else self._of_replica(log.key)
         if known is None:
-            known = self.noted.get(log.name, log.offsets.start)
-        return max(log.offsets.start, min(known, log.offsets.end))
+            known = self.noted.get(log.name, log.start.offset)
+        return max(log.start.offset, min(known, log.offsets.end))
 
     def note(self, logs: Iterable[CheckpointedLog]) -> None:
         """Notes the current high watermarks for the next checkpoint."""

@@ -14,8 +14,7 @@ class LogCheckpoint:
     def __init__(self, log: CheckpointedLog) -> None:
         self._log = log
         self._checkpointer: Checkpointer | None = None
-        # These writes have failed or were left for later, although the log in memory looks as if they were done.
-        self.owes_start = False
+        # This write has failed or was left for later, although the log in memory looks as if it was done.
         self._owes_cleaned = False
 
     def join_directory(self, checkpointer: Checkpointer | None) -> None:
@@ -38,11 +37,7 @@ class LogCheckpoint:
         """
         if self._checkpointer is None or self._log.storage.is_offline:
             return False
-        return self._checkpointer.prepare_truncation(self._log, offset, owes_start=self.owes_start)
-
-    def set_start_owed(self, is_owed: bool) -> None:
-        """Notes whether the log start must be written before the log is truncated."""
-        self.owes_start = is_owed
+        return self._checkpointer.prepare_truncation(self._log, offset)
 
     def uncleaned_from(self, offset: Offset) -> None:
         """Makes compaction process the log again from `offset` on."""

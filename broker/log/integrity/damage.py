@@ -23,6 +23,7 @@ from ....proto.records.batch import Buffer, batches
 from ..errors import CorruptFileError, LogCorruptError, UnrepairableError
 from ..formats.epoch_cache import EpochCache
 from ..formats.text_files import DAMAGE_FILE
+from ..log_start import LogStart
 from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import DamagedRange as DamagedRange  # re-exported: this is where others look for it
@@ -65,12 +66,14 @@ class LogDamage:
         segments: SegmentList,
         epochs: EpochCache,
         state: LogState,
+        start: LogStart,
         offsets: LogOffsets,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
         self._state = state
+        self._start = start
         self._offsets = offsets
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
@@ -92,7 +95,7 @@ class LogDamage:
         """The ranges that reach past the log start, in order."""
         if not self.any:
             return ()
-        start = self._offsets.start
+        start = self._start.offset
         ranges = (damaged for segment in self._segments for damaged in segment.damage)
         return tuple(damaged for damaged in ranges if _is_visible(damaged, start))
 
@@ -114,7 +117,7 @@ class LogDamage:
     def repairable_from(self) -> int:
         """Returns the first offset that waits for a repair; a very large one if there is none."""
         waiting = (damaged.first_offset for damaged in self.ranges if damaged not in self.unrepairable)
-        return max(next(waiting, _ANYWHERE), self._offsets.start)
+        return max(next(waiting, _ANYWHERE), self._start.offset)
 
     # -- what cannot be served
 
@@ -130,7 +133,7 @@ class LogDamage:
         A producer may always try again.
         """
         reason = "what is known of producers and transactions depends on the records there"
-        offset = next((damaged.first_offset for damaged in self.ranges), self._offsets.start)
+        offset = next((damaged.first_offset for damaged in self.ranges), self._start.offset)
         kind = UnrepairableError if is_read and self.unrepairable.intersection(self.ranges) else LogCorruptError
         return kind(self._storage.topic_partition, self._storage.directory, Offset(offset), reason)
 
@@ -254,7 +257,7 @@ class LogDamage:
     def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
         """Sets the ranges of a segment."""
         known = set(segment.damage)
-        start = self._offsets.start
+        start = self._start.offset
         segment.set_damage(ranges)
         self.any = self.any or bool(segment.damage)
         changed = (damaged for damaged in segment.damage if damaged not in known and _is_visible(damaged, start))
@@ -379,7 +382,7 @@ class LogDamage:
         )
         for number in numbers[4:]:
             offset = max(number, ~number)
-            if self._offsets.start <= offset < self._offsets.end:
+            if self._start.offset <= offset < self._offsets.end:
                 if number < 0:
                     self._segments.containing(offset).indexed_with_damage()
                 self.examine(offset)

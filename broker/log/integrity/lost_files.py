@@ -9,10 +9,10 @@ import logging
 from ....proto.errors import KafkaStorageError
 from ....proto.records.batch import HEADER_SIZE
 from ..formats.text_files import restore_topic_id
+from ..log_start import LogStart
 from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_scan import IntactBatch, SegmentScan
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .damage import LogDamage
@@ -28,13 +28,13 @@ class LostFiles:
         storage: LogStorage,
         segments: SegmentList,
         damage: LogDamage,
-        offsets: LogOffsets,
+        start: LogStart,
         state: LogState,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._damage = damage
-        self._offsets = offsets
+        self._start = start
         self._state = state
 
     def check(self) -> None:
@@ -43,7 +43,7 @@ class LostFiles:
         :raises OSError: the disk failed.
         """
         for segment in tuple(self._segments):
-            if segment is self._segments.active or self._damage.end_of(segment) > self._offsets.start:
+            if segment is self._segments.active or self._damage.end_of(segment) > self._start.offset:
                 self._damage.check_file(segment)
 
     def restore_folder(self) -> bool:

@@ -35,6 +35,7 @@ from ..integrity.damage import DamagedRange, FoundDamage
 from ..integrity.start_table import DamageFacts, State, Verdict, decide
 from ..log_config import LogConfig
 from ..log_parts import LogParts, Shortening
+from ..log_start import LogStart
 from ..producers.aborted_transactions import AbortedTransactions
 from ..producers.producer_replay import ProducerReplay
 from ..producers.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
@@ -111,12 +112,13 @@ class LogLoader:
         self._check = FileCheck(storage, place.topic_id, files, self._segments, last_run)
         self._check.sort_out(self._epochs.cache)
         self._state = self._open_state()
-        self._start = self._find_start()
+        self._start = LogStart(self._state)
+        self._start.move_to(self._find_start())
         self._end_offset = self._segments[0].base_offset
         snapshots = files.offsets[SNAPSHOT_SUFFIX]
         self._snapshots = ProducerSnapshots(file_system, place.directory, snapshots, storage.note_rebuilt)
         self._aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
-        self._replay = ProducerReplay(self._start, has_gaps=self._check.gaps_end is not None)
+        self._replay = ProducerReplay(self._start.offset, has_gaps=self._check.gaps_end is not None)
         self._recovery = SegmentRecovery(
             self._segments,
             self._snapshots,
@@ -134,7 +136,7 @@ class LogLoader:
     def load(self) -> LogParts:
         """Recovers the log, and returns its parts."""
         segments = self._segments
-        start = self._start
+        start = self._start.offset
         last_run = self._last_run
         offsets = self._files.offsets
         was_truncated = self._state.stored.truncation_pending
@@ -173,7 +175,7 @@ class LogLoader:
             producers,
             self._snapshots,
             self._aborted,
-            start,
+            self._start,
             end,
             end if ranges else recovery_point,  # or a later start might take the damage for that of a power failure
             self._state,
@@ -247,7 +249,7 @@ class LogLoader:
                 epoch = epochs.epoch_for_offset(end - 1) or 0
                 stored = stored._replace(cleaned_by=max(end, known), cleaned_by_epoch=epoch)
             committed = self._last_run.committed or 0
-            removed_below = min(end, committed) if committed > self._start else end
+            removed_below = min(end, committed) if committed > self._start.offset else end
             stored = stored._replace(removed_below=removed_below, copied_clean_below=0)
         if verdict is Verdict.SET_ASIDE:
             logger.error("stale_segments_found folder=%s", self._place.directory)
@@ -267,9 +269,9 @@ class LogLoader:
             state.assume_durable(stored)
         if not self._files.state.is_intact or verdict is Verdict.REBUILD:
             self._storage.note_rebuilt(f"{state.path} is damaged, old or missing", "the other files")
-        if state.explained_to < self._start:  # otherwise the next checkpoint would pass for an explanation
-            logger.warning("log_start_unexplained folder=%s start=%d", self._place.directory, self._start)
-            state.store_log_start(self._start)
+        if self._start.is_lost:  # otherwise the next checkpoint would pass for an explanation
+            logger.warning("log_start_unexplained folder=%s start=%d", self._place.directory, self._start.offset)
+            self._start.store()
 
     def _find_start(self) -> Offset:
         """Returns the log start. If the first segments are missing, an empty one takes their place."""
@@ -285,7 +287,7 @@ class LogLoader:
         if known is None:
             # A log start that is too high would delete records on every replica, so two files must confirm it.
             known = sorted((last_run.deleted_below, marked, by_epochs))[1]
-        state.explain_by_checkpoint(known)
+        self._start.checkpointed_at(known)
         # `marked` alone hides no record: the deletion that it announces may not have begun.
         known = max(known, min(marked, segments[0].base_offset) if segments else marked, state.stored.hidden_below)
         if not segments:
@@ -343,7 +345,9 @@ class LogLoader:
         damaged = [run for scanned in self._scanned.values() for run in scanned.damaged_runs]
         epochs = decide_epochs(self._runs, self._epochs.cache, latest, self._unsynced_from, committed, damaged)
         if (run := epochs.truncate_at) is not None:
-            intact_to = max([self._start, *(earlier.end_offset for earlier in self._runs[: self._runs.index(run)])])
+            intact_to = max(
+                [self._start.offset, *(earlier.end_offset for earlier in self._runs[: self._runs.index(run)])]
+            )
             tail = next(
                 (damaged for damaged in self._damage_after(intact_to) if damaged.end_offset <= run.base_offset), None
             )
@@ -388,7 +392,7 @@ class LogLoader:
             segment.summary_read(summary)
             self._aborted.load(segment.base_offset, summary.end_offset, summary.aborts_checksum)
             self._aborts_loaded.add(segment.base_offset)
-            if summary.size != segment.size or not summary.has_epochs_from(self._start):
+            if summary.size != segment.size or not summary.has_epochs_from(self._start.offset):
                 return False
             segment.offset_index.expect(summary.index_size, summary.index_checksum)
             segment.time_index.expect(summary.time_index_size, summary.time_index_checksum)
@@ -405,7 +409,7 @@ class LogLoader:
         if segment.summary is not None:  # `_use_summary` has found that the files do not fit it
             return None
         summary = self._check.trusted_front(segment, following)
-        if summary is None or not summary.has_epochs_from(self._start):
+        if summary is None or not summary.has_epochs_from(self._start.offset):
             return None
         states = self._snapshots.read_at(summary.end_offset)
         if states is None:
@@ -422,7 +426,7 @@ class LogLoader:
 
     def _hole_at_end(self, tail: DamagedRange | None) -> DamagedRange | None:
         """Returns the range at which the log must be truncated, among those that no intact batch follows."""
-        intact_to = max([self._start, *(run.end_offset for run in self._runs[-1:])])
+        intact_to = max([self._start.offset, *(run.end_offset for run in self._runs[-1:])])
         end_offset = self._end_offset if tail is None else tail.first_offset
         if end_offset <= intact_to:
             return None
@@ -445,7 +449,7 @@ class LogLoader:
         offsets = range(damage.first_offset, damage.end_offset)
         committed = self._last_run.committed
         is_unsynced = self._unsynced_from is not None and damage.first_offset >= self._unsynced_from
-        if offsets and damage.end_offset <= self._start:
+        if offsets and damage.end_offset <= self._start.offset:
             is_unsynced = False  # a power failure may bring back some of the segments that retention has deleted
         expected = offsets if self._check.gaps_end is None else None
         facts = DamageFacts(

@@ -10,6 +10,7 @@ from ..formats.state_file import StoredState
 from ..formats.text_files import write_topic_id
 from ..log_config import LogConfig
 from ..log_parts import LogParts
+from ..log_start import LogStart
 from ..partition_log import PartitionLog
 from ..producers.aborted_transactions import AbortedTransactions
 from ..producers.producer_snapshots import ProducerSnapshots
@@ -44,11 +45,11 @@ def create_log(
     state.write(state.stored)
     segment = Segment(file_system, pool, place.directory, 0, config, now_ms)
     segment.create()
-    start = Offset(0)
+    end = Offset(0)
     rows = SegmentList([segment])
     snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
     aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
-    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, start, start, start, state)
+    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, LogStart(state), end, end, state)
     return PartitionLog(storage, config, parts)
 
 

@@ -1,4 +1,4 @@
-"""The offsets between which a log has records."""
+"""Where a log ends. Where it starts is in `log_start.py`."""
 
 from ....proto.identifiers import Offset
 
@@ -6,15 +6,11 @@ from ....proto.identifiers import Offset
 class LogOffsets:
     """One per log, shared by its parts."""
 
-    __slots__ = ("end", "start", "truncations")
+    __slots__ = ("end", "truncations")
 
-    def __init__(self, start: Offset, end: Offset) -> None:
-        self.start = start
+    def __init__(self, end: Offset) -> None:
         self.end = end
         self.truncations = 0  # a counter by which other threads notice that batches were replaced while they worked
-
-    def move_start(self, offset: Offset) -> None:
-        self.start = offset
 
     def move_end(self, offset: Offset) -> None:
         self.end = offset

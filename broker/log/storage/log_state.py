@@ -13,6 +13,8 @@
     truncation_pending   a truncated tail may still be on disk                            (it need only survive a kill)
     doubt                the log must be compared with another replica's                  its evidence is removed
 
+`log_start.py` alone changes the four fields of the log start.
+
 Only compaction makes gaps in the offsets. In any other log, each batch begins where the previous one ended, and
 anything else is damage (rule 18). A log that is truncated below `cleaned_by` lacks records whose replacements are gone
 too. `cleaned_by_epoch`, the leader epoch of the last record below that offset, lets a later leader detect this.
@@ -39,10 +41,6 @@ class LogState:
         self._storage = storage
         self.stored = stored
         self.has_gaps = stored.cleaned_by != NO_GAPS  # an attribute, because every read needs it
-        # These two may be ahead of the file, which gets them with the next log start.
-        self.explained_to = stored.explained_to
-        self.due_ms = stored.due_ms
-        self.is_ahead_of_checkpoint = False  # recovery has found the log start only in this file, which may be unsynced
         # Summaries and the checkpoint repeat this version. If they were ahead of the file, it would seem to be old.
         self.durable_version = stored.version
         self._is_owed = False  # a full disk has refused a change
@@ -149,6 +147,13 @@ class LogState:
         except OSError as error:
             self._tolerate_full_disk(stored, error)
 
+    def write_if_space(self, stored: StoredState) -> None:
+        """Writes the state without waiting for the disk. See `store_if_space` for a full disk."""
+        try:
+            self.write(stored)
+        except OSError as error:
+            self._tolerate_full_disk(stored, error)
+
     def _tolerate_full_disk(self, stored: StoredState, error: OSError) -> None:
         if not is_out_of_space(error):
             raise error
@@ -204,72 +209,6 @@ class LogState:
                 self.store(self.stored)
             except OSError as error:
                 logger.warning("log_state_not_written path=%s error=%s", self.path, error)
-
-    # -- the log start
-
-    @property
-    def is_start_unexplained(self) -> bool:
-        """True if the file says that the log starts later than any deletion explains."""
-        return self.stored.explained_to < self.stored.log_start_offset
-
-    def explain(self, offset: int, log_start_offset: Offset) -> None:
-        """Notes that the records below `offset` were deleted on purpose. A failure is only logged."""
-        if offset > self.explained_to:
-            self.explained_to = offset
-            if self.is_start_unexplained:
-                try:
-                    self.write_log_start(log_start_offset)
-                except OSError as error:  # after a restart, followers would keep more than they need
-                    logger.warning("log_state_not_written path=%s error=%s", self.path, error)
-
-    def deleted_by_age(self, now_ms: int) -> None:
-        """Notes that the next deletion is of records that are too old at this wall-clock time."""
-        self.due_ms = max(self.due_ms, now_ms)
-
-    def deleted_regardless_of_age(self) -> None:
-        """Notes that the next deletion does not depend on a clock, so followers need not check it against theirs."""
-        self.due_ms = 0
-
-    def accept_explanation(self, offset: int, due_ms: int, log_start_offset: Offset) -> None:
-        """Takes over the leader's explanation of a deletion, if it reaches further than this log's; see `explain`."""
-        if offset > self.explained_to:
-            self.due_ms = due_ms
-            self.explain(offset, log_start_offset)
-
-    def explain_by_checkpoint(self, offset: int) -> None:
-        """Takes the log start that recovery has found in other files as explained, unless this file contradicts that.
-
-        In a log that an earlier build wrote, a start that moved without deleting a segment is only in the checkpoint.
-        """
-        self.is_ahead_of_checkpoint = self.stored.hidden_below > offset
-        if not self.is_start_unexplained:
-            self.explained_to = max(self.explained_to, offset)
-
-    def write_log_start(self, offset: Offset, *, hidden_below: int = 0) -> None:
-        """Writes the log start and its explanation, without waiting for the disk.
-
-        :param hidden_below: recovery must not show the records below this offset again, even if it finds them.
-        """
-        stored = self._starting_at(offset)
-        stored = stored._replace(hidden_below=max(stored.hidden_below, hidden_below))
-        if stored != self.stored:
-            try:
-                self.write(stored)
-            except OSError as error:
-                self._tolerate_full_disk(stored, error)
-
-    def store_log_start(self, offset: Offset) -> None:
-        """Returns once the log start is on disk. Call this before the segments below it are deleted."""
-        stored = self._starting_at(offset)
-        if stored != self.stored or (offset > 0 and self._changes_synced < self._changes):
-            self.store_if_space(stored)
-        elif offset > 0:
-            self.sync()
-
-    def _starting_at(self, offset: Offset) -> StoredState:
-        explained_to, due_ms = (self.explained_to, self.due_ms) if offset else (0, 0)
-        stored = self.stored._replace(hidden_below=min(self.stored.hidden_below, offset))
-        return stored._replace(log_start_offset=offset, explained_to=explained_to, due_ms=due_ms)
 
     # -- compaction
 

@@ -32,7 +32,7 @@ async def free_deleted_front(log: PartitionLog, now_ms: int) -> None:
     segment = log.segments.containing(start)
     if start <= segment.base_offset or not _may_change(log) or (hole := _hole_in(segment, start)) is None:
         return
-    log.state.write_log_start(start, hidden_below=start)
+    log.start.write(hidden_below=start)
     log.state.store(log.state.stored)  # or a start could take the hole for a loss
     _keep_producers(log, segment, now_ms)
     outside = [known for known in segment.damage if not hole.position <= known.position < hole.end_position]
@@ -76,7 +76,7 @@ def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
 def _may_change(log: PartitionLog) -> bool:
     """A start that no deletion explains may still be lowered (rule 36). A replay across a hole forgets producers."""
     is_busy = log.closed or log.failure is not None or log.storage.is_moving or bool(log.damage)
-    return not (is_busy or log.config.keeps_old_producers) and log.state.explained_to >= log.log_start_offset
+    return not (is_busy or log.config.keeps_old_producers) and not log.start.is_lost
 
 
 def _hole_in(segment: Segment, start: Offset) -> DamagedRange | None:

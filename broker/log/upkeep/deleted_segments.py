@@ -24,7 +24,7 @@ def prepare_deletion(log: PartitionLog) -> bool:
     """
     if not _count_below(log, log.log_start_offset):
         return False
-    log.state.write_log_start(log.log_start_offset)
+    log.start.write()
     return True
 
 
@@ -43,7 +43,7 @@ def delete_segments(log: PartitionLog, checkpointed_start: Offset, now_ms: int) 
         if count == len(log.segments):
             log.roller.begin_segment(log.log_end_offset, log.config, now_ms, to_delete=True)
             log.sync()
-        log.state.store_log_start(log.log_start_offset)
+        log.start.store()
         if log.config.keeps_old_producers and not (count := _keep_producers(log, count)):
             return 0
         log.inactive_segments.drop(count)

@@ -182,11 +182,11 @@ class LogRepair:
                 segment.create()
                 log.segments.insert(segment)
             self._reader.forget_positions()
-            log.offsets.move_start(offset)
+            log.start.move_to(offset)
             storage.note_change()
             if segment is not None:
                 log.damage.record(segment, [DamagedRange(offset, base_offset, offset, 0, 0, "its segment is missing")])
-            log.state.store_log_start(offset)
+            log.start.store()
             log.checkpoint.lower()
         except OSError as error:
             raise log.lost_files.error(f"the log cannot start at offset {offset}", error) from error

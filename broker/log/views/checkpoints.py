@@ -11,7 +11,7 @@ def prepare_truncation(log: PartitionLog, offset: Offset, *, hides_records: bool
     :raises KafkaStorageError: the disk failed.
     """
     if hides_records and offset > log.log_start_offset:
-        log.checkpoint.set_start_owed(True)
+        log.start.set_checkpoint_owed(True)
         log.advance_log_start_to(offset)
     return log.checkpoint.prepare_truncation(offset)
 

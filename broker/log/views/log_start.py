@@ -6,25 +6,25 @@ from ..partition_log import PartitionLog
 
 def deleted_below(log: PartitionLog) -> Offset:
     """Returns how much of the log start retention or DeleteRecords explains."""
-    return Offset(min(log.state.explained_to, log.log_start_offset))
+    return Offset(min(log.start.explained_to, log.log_start_offset))
 
 
 def has_lost_start(log: PartitionLog) -> bool:
     """Returns True if the log starts later than any deletion explains."""
-    return log.state.explained_to < log.log_start_offset
+    return log.start.is_lost
 
 
 def deletion_due_ms(log: PartitionLog) -> int:
     """Returns the leader's time at the last deletion by age, or 0 if the last one did not depend on a clock."""
-    return log.state.due_ms
+    return log.start.due_ms
 
 
 def accept_explanation(log: PartitionLog, explained_to: int, due_ms: int) -> None:
     """Takes over the leader's explanation of a deletion, if it reaches further than this log's."""
-    log.state.accept_explanation(explained_to, due_ms, log.log_start_offset)
+    log.start.accept_explanation(explained_to, due_ms)
 
 
 def explain_restart(log: PartitionLog, offset: int) -> None:
     """Notes that the records below `offset` are left out on purpose. Call it before the log is restarted there."""
-    log.state.deleted_regardless_of_age()
-    log.state.explain(offset, log.log_start_offset)
+    log.start.deletion_is_due(0)
+    log.start.explain(offset)

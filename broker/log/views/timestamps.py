@@ -14,7 +14,7 @@ def offset_for_timestamp(
     """
     try:
         return log.reader.offset_for_timestamp(
-            timestamp_ms, max(Offset(start), log.offsets.start), log.offsets.end, find_first
+            timestamp_ms, max(Offset(start), log.start.offset), log.offsets.end, find_first
         )
     except OSError as error:
         raise log.lost_files.error("look-up by timestamp failed", error) from error
@@ -28,6 +28,6 @@ def max_timestamp(
     :raises LogCorruptError, KafkaStorageError: as `PartitionLog.view`.
     """
     try:
-        return log.reader.newest_record(max(Offset(start), log.offsets.start), log.offsets.end, find_first)
+        return log.reader.newest_record(max(Offset(start), log.start.offset), log.offsets.end, find_first)
     except OSError as error:
         raise log.lost_files.error("look-up by timestamp failed", error) from error

@@ -2,6 +2,7 @@
 
 from ....proto.identifiers import Offset
 from ..integrity.damage import LogDamage
+from ..log_start import LogStart
 from ..producers.open_transactions import AbortMarker
 from ..producers.producer_replay import OnAbort, ProducerReplay
 from ..producers.producer_snapshots import ProducerSnapshots
@@ -19,6 +20,7 @@ class LogProducers:
         self,
         states: ProducerStates,
         snapshots: ProducerSnapshots,
+        start: LogStart,
         offsets: LogOffsets,
         segments: SegmentList,
         state: LogState,
@@ -27,6 +29,7 @@ class LogProducers:
     ) -> None:
         self.states = states
         self._snapshots = snapshots
+        self._start = start
         self._offsets = offsets
         self._segments = segments
         self._state = state
@@ -37,7 +40,7 @@ class LogProducers:
         """Returns the replay for the log as it is now."""
         has_gaps = self._state.has_gaps
         may_end_in_gap = has_gaps and not self._segments.active.damage
-        return ProducerReplay(self._offsets.start, has_gaps, self._offsets.end if may_end_in_gap else None)
+        return ProducerReplay(self._start.offset, has_gaps, self._offsets.end if may_end_in_gap else None)
 
     def rebuild(self, trusted: Offset, on_abort: OnAbort) -> None:
         """Rebuilds `states`; see `ProducerSnapshots.state_at`. Blocks.

@@ -11,6 +11,7 @@ from ..integrity.damage import LogDamage
 from ..integrity.lost_files import LostFiles
 from ..integrity.summaries import Summaries
 from ..log_config import LogConfig
+from ..log_start import LogStart
 from ..producers.aborted_transactions import AbortedTransactions
 from ..producers.producer_snapshots import ProducerSnapshots
 from ..reading.log_reader import LogReader
@@ -36,6 +37,7 @@ class Truncation:
         self,
         *,
         storage: LogStorage,
+        start: LogStart,
         offsets: LogOffsets,
         segments: SegmentList,
         inactive_segments: InactiveSegments,
@@ -54,6 +56,7 @@ class Truncation:
         checkpoint: LogCheckpoint,
     ) -> None:
         self._storage = storage
+        self._start = start
         self._offsets = offsets
         self._segments = segments
         self._inactive_segments = inactive_segments
@@ -97,23 +100,18 @@ class Truncation:
         if self._state.has_gaps and self._damage.at(base_offset - 1) is None:
             # End the log after the last remaining batch, as a restart would, but do not let a gap pull the end below
             # the log start.
-            end_offset = Offset(max(end_before(segment, position, base_offset), min(self._offsets.start, offset)))
+            end_offset = Offset(max(end_before(segment, position, base_offset), min(self._start.offset, offset)))
         synced_to = self._unsynced.recovery_point
-        log_start_offset = self._offsets.start
         take_back = self._unsynced.truncated_to(end_offset)
-        if end_offset < max(synced_to, log_start_offset):
+        if end_offset < max(synced_to, self._start.offset):
             # Lower the checkpoints before the files change. A power failure may interrupt the change, and recovery does
             # not examine anything below the recovery point.
-            self._offsets.move_start(min(log_start_offset, end_offset))
             try:
-                if end_offset < self._state.stored.hidden_below:
-                    self._state.store_log_start(self._offsets.start)
-                self._checkpoint.lower()
+                with self._start.lowered_to(end_offset):
+                    self._checkpoint.lower()
             except OSError as error:
                 take_back()  # nothing was truncated yet, and the next attempt must lower the checkpoints again
                 raise self._lost_files.error("cannot lower the checkpoints", error) from error
-            finally:
-                self._offsets.move_start(log_start_offset)
         if not position or segment is not self._segments.active or self._state.has_gaps:
             # Invalidate the old summaries. That is unnecessary if the active segment only gets shorter, because its
             # summary then differs only in size or in the last batch. Recovery reads such a segment, and keeps it.
@@ -122,7 +120,7 @@ class Truncation:
         segment.truncate_at(position, base_offset)
         self._offsets.count_truncation()
         self._offsets.move_end(end_offset)
-        self._offsets.move_start(min(self._offsets.start, end_offset))
+        self._start.move_to(min(self._start.offset, end_offset))
         self._epochs.truncate_from_end(end_offset)
         self._damage.truncated_to(end_offset)
         self._aborted.truncate_to(end_offset)
@@ -164,10 +162,10 @@ class Truncation:
         self._owes_removal = self._owes_removal or holds_data or self._unsynced.truncation_pending
         # Store the new log start first, or recovery would think that a segment below it is missing.
         if offset > self._segments.base_offset:
-            self._state.store_log_start(offset)
+            self._start.store_next(offset)
         self._unsynced.truncated_to(offset)
         self._offsets.count_truncation()
-        self._offsets.move_start(offset)
+        self._start.move_to(offset)
         self._offsets.move_end(offset)
         try:
             self._checkpoint.lower()  # first, as in `_truncate_files`
@@ -181,7 +179,7 @@ class Truncation:
         if self._owes_removal:  # otherwise a power failure could restore the removed segments beside the new ones
             self._storage.file_system.sync_folder(self._storage.directory)
             self._owes_removal = False
-        self._state.store_log_start(offset)
+        self._start.store()
         self._checkpoint.lower()  # if the disk was full, it has space now; this must succeed before any append
         self._producers.states.clear(offset)
         self._epochs.clear()

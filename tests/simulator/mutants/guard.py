@@ -38,7 +38,7 @@ MUTANTS: Final = (
         "A leader does not note why its log start has moved.",
         "Rule 36: its followers take the deletion for a loss, and raise a false alarm.",
         (44, 33, LIVENESS),
-        (rewrite(PartitionLog, "advance_log_start_to", ("self.state.explain(offset, self.offsets.start)", "pass")),),
+        (rewrite(PartitionLog, "advance_log_start_to", ("self.start.explain(offset)", "pass")),),
         prefer=("topics",),
     ),
 )

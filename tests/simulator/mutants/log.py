@@ -116,7 +116,7 @@ MUTANTS: Final = (
             rewrite(
                 HighWatermarks,
                 "of",
-                ("self.noted.get(log.name, log.offsets.start)", "log.offsets.end"),
+                ("self.noted.get(log.name, log.start.offset)", "log.offsets.end"),
             ),
         ),
     ),

@@ -63,20 +63,20 @@ def test_the_reason_outlasts_a_restart_and_the_loss_of_the_checkpoint() -> None:
     assert retain(filled(disk)) == 3
     disk.crash()
     log = reopened(disk, log_start_offset=None)
-    assert (log.log_start_offset, log.state.explained_to, log.state.due_ms) == (12, 12, NOW_MS)
+    assert (log.log_start_offset, log.start.explained_to, log.start.due_ms) == (12, 12, NOW_MS)
 
 
 def test_what_is_deleted_for_its_size_is_due_by_any_clock() -> None:
     log = filled(FakeFileSystem())
     retain(log)
     assert apply_retention(log, NOW_MS, log.log_end_offset, Limits(retention_bytes=1)) == 1
-    assert (log.state.explained_to, log.state.due_ms) == (16, 0)
+    assert (log.start.explained_to, log.start.due_ms) == (16, 0)
 
 
 def test_a_checkpoint_explains_a_start_that_deleted_no_segment() -> None:
     disk = FakeFileSystem()
     filled(disk).close()
-    assert reopened(disk, clean=True, log_start_offset=2).state.explained_to == 2
+    assert reopened(disk, clean=True, log_start_offset=2).start.explained_to == 2
 
 
 @pytest.mark.rules("36")
@@ -85,10 +85,10 @@ def test_a_start_that_nothing_explains_is_not_explained_by_the_next_checkpoint()
     start_over(filled(disk))
     disk.crash()
     log = reopened(disk, log_start_offset=50)
-    assert (log.log_start_offset, log.state.explained_to) == (50, 0)
+    assert (log.log_start_offset, log.start.explained_to) == (50, 0)
     assert not log.advance_log_start_to(Offset(50))  # as DeleteRecords does
     disk.crash()
-    assert reopened(disk, log_start_offset=50).state.explained_to == 50
+    assert reopened(disk, log_start_offset=50).start.explained_to == 50
 
 
 def test_a_log_that_starts_over_at_a_lower_offset_forgets_its_old_start() -> None:
@@ -98,7 +98,7 @@ def test_a_log_that_starts_over_at_a_lower_offset_forgets_its_old_start() -> Non
     log.truncate_fully_and_start_at(Offset(0))
     disk.crash()
     again = reopened(disk)
-    assert (again.log_start_offset, again.state.explained_to) == (0, 0)
+    assert (again.log_start_offset, again.start.explained_to) == (0, 0)
 
 
 def test_nothing_is_deleted_if_the_state_file_fails_unless_only_the_deletion_can_make_space() -> None:

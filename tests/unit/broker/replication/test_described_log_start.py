@@ -12,6 +12,6 @@ def test_only_a_log_start_that_is_explained_counts_as_a_deletion() -> None:
     log, explained, lost = folder.log(), ReplicaLog(), ReplicaLog()
     log.advance_log_start_to(Offset(3))
     describe_log(explained, log, Offset(4))
-    log.state.explained_to = 1
+    log.start.explained_to = 1
     describe_log(lost, log, Offset(4))
     assert (explained.deleted_below, lost.deleted_below) == (3, 1)

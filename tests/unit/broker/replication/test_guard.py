@@ -106,9 +106,9 @@ def forget_start(cluster: ReplicaWorld, number: int, offset: int) -> None:
     """Makes a log start at the segment with this offset, as if all had been lost that could say why."""
     log = partition(cluster, number).log
     log.advance_log_start_to(Offset(offset))
-    log.state.explained_to = 0
+    log.start.explained_to = 0
     log.inactive_segments.drop(sum(end <= offset for end in log.segments.ends(log.log_end_offset)))
-    log.state.store_log_start(log.log_start_offset)
+    log.start.store()
 
 
 # --- the log start -------------------------------------------------------------------------------------------

@@ -242,7 +242,7 @@ def with_wrong_start(stop: str, checked: bytes | None, wrong: int) -> FakeFileSy
 
 def start_of(manager: LogManager) -> tuple[int, int, int]:
     log = log_of(manager, "pay-0")
-    return log.log_start_offset, log.state.explained_to, log.log_end_offset
+    return log.log_start_offset, log.start.explained_to, log.log_end_offset
 
 
 @pytest.mark.rules("40")
