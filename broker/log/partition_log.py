@@ -10,7 +10,6 @@ it; `replication/` decides who may append what. All calls come from one thread. 
 Only `broker/log` uses the log's parts. Other code has its methods, and the functions in `views/`.
 """
 
-from functools import partial
 from typing import Final, override
 
 from ...proto.errors import CorruptRecordError, KafkaStorageError, OffsetOutOfRangeError, RecordListTooLargeError
@@ -39,10 +38,9 @@ from .storage.rolling import Rolling
 from .syncer import Syncer, Then
 from .unsynced import Unsynced
 from .writing.batch_writer import BatchWriter, Gap
+from .writing.derived_state import DerivedState
 from .writing.follower_run import LogEnd, checked_headers
 from .writing.inactive_segments import InactiveSegments
-from .writing.leader_epochs import LeaderEpochs
-from .writing.log_producers import LogProducers
 from .writing.segment_roller import SegmentRoller
 from .writing.truncation import Truncation
 
@@ -60,9 +58,6 @@ class PartitionLog:
         self.offsets: Final = LogOffsets(parts.log_end_offset)
         self.segments: Final = parts.segments
         self.state: Final = parts.state
-        self.epoch_cache: Final = parts.epoch_cache
-        self.snapshots: Final = parts.snapshots
-        self.aborted: Final = parts.aborted
         self._build_parts(parts)
 
         # Until `join_directory`, the log has these to itself.
@@ -73,31 +68,21 @@ class PartitionLog:
     def _build_parts(self, parts: LogParts) -> None:
         """Creates the other parts. Each one knows only those before it."""
         storage, offsets, segments, state = self.storage, self.offsets, self.segments, self.state
-        start, epoch_cache, snapshots, aborted = self.start, self.epoch_cache, self.snapshots, self.aborted
+        start, epoch_cache, aborted = parts.start, parts.epoch_cache, parts.aborted
         self.compaction = CompactionProgress(storage, state, epoch_cache)
         self.damage = LogDamage(storage, segments, epoch_cache, state, start, offsets)
         self.lost_files = LostFiles(storage, segments, self.damage, start, state)
-        self.summaries = Summaries(storage, segments, epoch_cache, aborted, snapshots, state, self.damage)
+        self.summaries = Summaries(storage, segments, epoch_cache, aborted, parts.snapshots, state, self.damage)
         self.reader = LogReader(storage, segments, epoch_cache, state, self.damage)
-        self.producers = LogProducers(
-            parts.producer_states, snapshots, start, offsets, segments, state, self.damage, storage
-        )
-        aborted.log_opened(
-            self.producers.find_abort_markers, partial(self.damage.check_rebuilt_aborts, snapshots.latest_up_to)
-        )
         self.unsynced = Unsynced(
             storage, start, offsets, segments, aborted, state, self.lost_files, parts.recovery_point
         )
-        if parts.epochs_unsynced:
-            self.unsynced.epochs_written(synced=False)
+        self.derived = DerivedState(parts, storage, offsets, self.damage, self.summaries, self.unsynced)
         start.log_opened(segments.base_offset)
         self.checkpointed = CheckpointedLog(start, offsets, self.unsynced, state, epoch_cache, self.compaction)
         self.checkpoint = LogCheckpoint(self.checkpointed)
-        self.epochs = LeaderEpochs(epoch_cache, storage, self.unsynced, is_owed=parts.epochs_owed)
-        self.inactive_segments = InactiveSegments(storage, segments, self.reader, snapshots, aborted, state)
-        self.roller = SegmentRoller(
-            storage, segments, self.producers, snapshots, self.summaries, self.unsynced, self.lost_files
-        )
+        self.inactive_segments = InactiveSegments(storage, segments, self.reader, self.derived, state)
+        self.roller = SegmentRoller(storage, segments, self.derived, self.summaries, self.unsynced, self.lost_files)
         self._writer = BatchWriter(
             storage=storage,
             offsets=offsets,
@@ -105,11 +90,7 @@ class PartitionLog:
             roller=self.roller,
             reader=self.reader,
             state=state,
-            epochs=self.epochs,
-            producers=self.producers,
-            snapshots=snapshots,
-            aborted=aborted,
-            summaries=self.summaries,
+            derived=self.derived,
             compaction=self.compaction,
             lost_files=self.lost_files,
             unsynced=self.unsynced,
@@ -123,10 +104,7 @@ class PartitionLog:
             roller=self.roller,
             reader=self.reader,
             state=state,
-            epochs=self.epochs,
-            producers=self.producers,
-            snapshots=snapshots,
-            aborted=aborted,
+            derived=self.derived,
             summaries=self.summaries,
             compaction=self.compaction,
             damage=self.damage,
@@ -225,9 +203,9 @@ class PartitionLog:
         if has_producer and not is_marker:
             duplicate = None
             if is_own_state:
-                self.producers.states.check_own_state(header)
+                self.derived.producers.check_own_state(header)
             else:
-                duplicate = self.producers.states.check(
+                duplicate = self.derived.producers.check(
                     header, not leader_epoch if is_first_leader is None else is_first_leader
                 )
             if duplicate is not None:
@@ -269,13 +247,13 @@ class PartitionLog:
         """
         if self.damage.producers_unknown_from is not None:
             raise self.damage.state_error()
-        if self.producers.states.check_marker(marker, transaction_version):
+        if self.derived.producers.check_marker(marker, transaction_version):
             last_offset = Offset(self.offsets.end - 1)
             return AppendedBatch(last_offset, last_offset, True, None)
         appended = self.append_as_leader(
             encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms, rolling=rolling
         )
-        self.producers.states.marked(marker)
+        self.derived.producers.marked(marker)
         return appended
 
     def append_as_follower(
@@ -305,7 +283,7 @@ class PartitionLog:
         """
         if self.storage.failure is not None:
             raise self.storage.failed()
-        epoch = self.epoch_cache.epoch_for_offset(self.offsets.end - 1) or 0
+        epoch = self.derived.epoch_cache.epoch_for_offset(self.offsets.end - 1) or 0
         try:
             is_empty = self.segments.is_empty or self.start.offset == self.offsets.end
             end_of_log = LogEnd(self.offsets.end, epoch, is_empty)
@@ -337,7 +315,7 @@ class PartitionLog:
             # log end.
             self.start.move_to(min(log_start_offset, self.offsets.end))
             if headers[0].base_offset < log_start_offset:
-                self.epochs.truncate_from_start(self.start.offset)
+                self.derived.start_advanced()
         if restarts:
             self._write_start(self.start.offset)
 
@@ -358,7 +336,7 @@ class PartitionLog:
 
     def last_stable_offset(self, high_watermark: Offset) -> Offset:
         """Returns the end of what a consumer with isolation.level=read_committed may read."""
-        transactions = self.producers.states.transactions
+        transactions = self.derived.producers.transactions
         stable_offset = transactions.last_stable_offset(high_watermark) if transactions.any else high_watermark
         return max(stable_offset, self.start.offset)
 
@@ -368,7 +346,7 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed.
         """
         try:
-            return self.aborted.find(start, end)
+            return self.derived.aborted.find(start, end)
         except (OSError, CorruptFileError) as error:
             raise self.lost_files.error("cannot read the aborted transactions", error) from error
 
@@ -378,7 +356,7 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed, or the snapshot is damaged.
         """
         try:
-            self.producers.take(snapshot)
+            self.derived.take_producers(snapshot)
         except (OSError, CorruptFileError) as error:
             raise self.lost_files.error("cannot store the state of the producers", error) from error
 
@@ -386,11 +364,11 @@ class PartitionLog:
 
     @property
     def latest_epoch(self) -> LeaderEpoch | None:
-        return self.epoch_cache.latest_epoch
+        return self.derived.epoch_cache.latest_epoch
 
     def epoch_for_offset(self, offset: int) -> LeaderEpoch | None:
         """Returns the leader epoch in which this offset was written, if that is known."""
-        return self.epoch_cache.epoch_for_offset(offset)
+        return self.derived.epoch_cache.epoch_for_offset(offset)
 
     def assign_epoch(self, epoch: LeaderEpoch, start_offset: Offset) -> None:
         """Notes where the epoch of a new leader begins, before its first append (rule 13).
@@ -398,13 +376,13 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed.
         """
         try:
-            self.epochs.assign(epoch, start_offset)
+            self.derived.epochs.assign(epoch, start_offset)
         except OSError as error:
             raise self.lost_files.error("cannot write the epoch checkpoint", error) from error
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]:
         """Returns the largest known epoch up to `epoch`, and its end offset; see `EpochCache.end_offset_for`."""
-        return self.epoch_cache.end_offset_for(epoch, self.offsets.end)
+        return self.derived.epoch_cache.end_offset_for(epoch, self.offsets.end)
 
     # -- read
 
@@ -499,7 +477,7 @@ class PartitionLog:
         if moves:
             self.start.move_to(offset)
             self.storage.note_change()
-            self.epochs.truncate_from_start(offset)
+            self.derived.start_advanced()
         self.start.explain(offset)
         self._write_start(offset)
         if at_once and (moves or self.start.owes_checkpoint):
@@ -589,7 +567,7 @@ class PartitionLog:
         """
         try:
             if self.failure is None:
-                self.snapshots.write_last(self.producers.states, self.offsets.end)
+                self.derived.write_last()
                 self.inactive_segments.sync_names()
                 self.unsynced.flush_now(self.offsets.end)
                 for segment in self.segments:

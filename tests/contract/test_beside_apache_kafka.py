@@ -240,8 +240,8 @@ def test_each_takes_over_what_the_other_has_written(kafka: ApacheKafka, tmp_path
     first_open = log.last_stable_offset(log.log_end_offset)
     assert log.read(first_open, max_bytes=1, end_offset=log.log_end_offset).endswith(b"open\x00")
 
-    producer_id = next(each for each in log.producers.states if open_transaction(log, ProducerId(each)) is not None)
-    epoch, leader_epoch = open_transaction(log, ProducerId(producer_id)), log.epoch_cache.latest_epoch
+    producer_id = next(each for each in log.derived.producers if open_transaction(log, ProducerId(each)) is not None)
+    epoch, leader_epoch = open_transaction(log, ProducerId(producer_id)), log.derived.epoch_cache.latest_epoch
     assert epoch is not None and leader_epoch is not None
     end(log, producer_id, epoch=epoch, coordinator_epoch=100, leader_epoch=leader_epoch)
     for number in range(600):  # ids that no other producer has

@@ -76,7 +76,7 @@ class Story:
             await asyncio.sleep(0.1)
             for number in (each for each in (1, 2, 3) if replica(self.cluster, each)):
                 for now_ms in (0, 1):
-                    expire(partition(self.cluster, number).log.producers.states, now_ms, 0)
+                    expire(partition(self.cluster, number).log.derived.producers, now_ms, 0)
         await self.use()
 
     async def use(self) -> None:

@@ -129,14 +129,14 @@ def _rank(rival: _Rival, other: _Rival, replaced: ReplacedLogs) -> tuple[int, ..
     if rival.position != other.position or is_outdated != replaced.is_outdated(other.manager, other.key):
         return _contains(log, other.log), not is_outdated, rival.position
     is_intact = rival.is_named and log.topic_partition not in rival.manager.short_logs and not log.damage
-    epoch = log.epoch_cache.latest_epoch or 0
+    epoch = log.derived.epoch_cache.latest_epoch or 0
     return is_intact, _contains(log, other.log), rival.is_named, epoch, log.log_end_offset
 
 
 def _contains(log: PartitionLog, other: PartitionLog) -> bool:
     if (log.topic_partition, log.topic_id) != (other.topic_partition, other.topic_id):
         return False
-    epoch = other.epoch_cache.epoch_for_offset(other.log_end_offset - 1)
+    epoch = other.derived.epoch_cache.epoch_for_offset(other.log_end_offset - 1)
     if epoch is None:
         return not other.log_end_offset
     floor_epoch, end_offset = log.end_offset_for_epoch(epoch)

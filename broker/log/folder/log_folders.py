@@ -52,9 +52,7 @@ def relocate(log: PartitionLog, directory: str) -> None:
     log.inactive_segments.take_deleted_files()  # they are deleted with the old folder
     for segment in log.segments:
         segment.relocate(directory)
-    log.aborted.relocate(directory)
-    log.epochs.relocate(directory)
-    log.snapshots.relocate(directory)
+    log.derived.relocate(directory)
 
 
 def exchange_folder(log: PartitionLog, copy: str, directory: str, old: str) -> None:

@@ -560,7 +560,7 @@ class LogManager:
                 return False
             for log in tuple(self.logs.values()):
                 await LogRepair(log).restore_open_files(self.clock.wall_ms())
-                log.producers.states.count_running_time(self.clock.monotonic_ms())
+                log.derived.producers.count_running_time(self.clock.monotonic_ms())
             return self.failure is None and await asyncio.to_thread(self._close_all, broker_epoch)
         finally:
             for log in self.logs.values():

@@ -205,7 +205,7 @@ class SetAsideFolders:
         :raises NoRoomError: nothing was copied.
         :raises KafkaStorageError: the disk failed, or the log was changed meanwhile. Try again.
         """
-        last_epoch = log.epoch_cache.epoch_for_offset(end - 1)
+        last_epoch = log.derived.epoch_cache.epoch_for_offset(end - 1)
         unique = hashlib.sha256(f"{log.topic_id} {first} {end} {last_epoch} {reason}".encode()).hexdigest()[:32]
         truncations = log.truncations
         async with self._lock:

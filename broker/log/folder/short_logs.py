@@ -90,7 +90,7 @@ def _diverging_offset(log: PartitionLog, known: CheckpointedOffsets) -> Offset |
     """
     name = log.topic_partition
     facts = known.facts.get(name)
-    own_epoch = log.epoch_cache.latest_epoch
+    own_epoch = log.derived.epoch_cache.latest_epoch
     if facts is None or facts.latest_epoch is None or own_epoch is None:
         return None
     epoch, start_offset = facts.latest_epoch

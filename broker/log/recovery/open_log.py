@@ -85,7 +85,7 @@ def load_log(
         segment.learn_first_batch()
     log.summaries.write_missing()
     log.summaries.count_unsummarized()
-    log.summaries.write_active_if_due(log.producers.states)  # or a kill soon after means reading them again
+    log.summaries.write_active_if_due(log.derived.producers)  # or a kill soon after means reading them again
     for segment in parts.segments:
         segment.unload_indexes()  # there may be thousands of unused logs
         segment.adopt(pool)

@@ -70,7 +70,7 @@ def _keep_producers(log: PartitionLog, segment: Segment, now_ms: int) -> None:
     with suppress(DiskFullError):  # then space matters more
         if segment is log.segments.active:
             log.roll(now_ms)
-        log.snapshots.sync(log.segments.end_of(segment))
+        log.derived.snapshots.sync(log.segments.end_of(segment))
 
 
 def _may_change(log: PartitionLog) -> bool:

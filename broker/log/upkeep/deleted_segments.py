@@ -73,7 +73,7 @@ def _keep_producers(log: PartitionLog, count: int) -> int:
 
     If a power failure has damaged a segment's snapshot, the segment stays until the next one is deleted.
     """
-    snapshots = log.snapshots
+    snapshots = log.derived.snapshots
     ends = log.segments.ends(log.log_end_offset)
     while count and not snapshots.verify(ends[count - 1]):
         count -= 1

@@ -20,14 +20,12 @@ from typing import Final
 
 from ....base.shielding import to_the_end
 from ....node.process.file_system import sync_file, write_all
-from ....node.process.time_slice import next_turn
 from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import LeaderEpoch, Offset
 from ....proto.records.batch import HEADER_SIZE, MAGIC_V2, batches, filler
 from ..errors import CorruptFileError, DamagedBatchError, is_damage
 from ..integrity.segment_facts import set_file_aside
 from ..partition_log import PartitionLog
-from ..producers.producer_replay import ignore_abort
 from ..segments.descriptor_pool import DescriptorPool
 from ..segments.segment import RELATIVE_OFFSET_MAX, Segment
 from ..segments.segment_copy import COPY_SUFFIX, Patch, copy_segment
@@ -51,8 +49,6 @@ class LogRepair:
         self._log = log
         self._reader = log.reader
         self._inactive_segments = log.inactive_segments
-        self._epochs = log.epochs
-        self._snapshots = log.snapshots
 
     @property
     def differing(self) -> tuple[Segment, ...]:
@@ -70,11 +66,13 @@ class LogRepair:
         """Returns what of another replica's batches may go into this log; see `repair_piece.checked_piece`."""
         log = self._log
         is_log_start = offset == log.log_start_offset
-        return checked_piece(records, offset, end_offset, epochs=log.epoch_cache, peer=peer, is_log_start=is_log_start)
+        return checked_piece(
+            records, offset, end_offset, epochs=log.derived.epoch_cache, peer=peer, is_log_start=is_log_start
+        )
 
     def empty_piece(self, offset: int, end_offset: int) -> Piece:
         """Returns a piece without records, for offsets that are given up."""
-        return empty_piece(offset, end_offset, self._log.epoch_cache, has_gaps=self._log.has_gaps)
+        return empty_piece(offset, end_offset, self._log.derived.epoch_cache, has_gaps=self._log.has_gaps)
 
     def attempted(self, unrepairable: Iterable[DamagedRange]) -> None:
         """Notes the ranges that every other replica has said it lacks, in place of those of the last attempt."""
@@ -163,7 +161,7 @@ class LogRepair:
         log = self._log
         storage = self._log.storage
         base_offset = log.segments.base_offset
-        replay = log.producers.replay()
+        replay = log.derived.replay()
         ranges = (damaged for segment in log.segments for damaged in segment.damage)
         revealed = next((damaged for damaged in ranges if replay.drops_state(damaged, offset)), None)
         try:
@@ -173,9 +171,11 @@ class LogRepair:
             if offset < base_offset:
                 log.damage.lose_state(aborts=(offset, base_offset))
                 log.damage.save()
-            entries = log.epoch_cache.entries
+            entries = log.derived.epoch_cache.entries
             if entries and max(offset, base_offset) < entries[0].start_offset:  # it started within its first batch
-                self._epochs.replace([entries[0]._replace(start_offset=Offset(max(offset, base_offset))), *entries[1:]])
+                log.derived.epochs.replace(
+                    [entries[0]._replace(start_offset=Offset(max(offset, base_offset))), *entries[1:]]
+                )
             segment = None
             if offset < base_offset:
                 segment = Segment(storage.file_system, storage.pool, storage.directory, offset, log.config, now_ms)
@@ -228,7 +228,7 @@ class LogRepair:
             return piece
         if end - reached > RELATIVE_OFFSET_MAX:  # no segment spans such a gap, so a scan expects no batch at its end
             return piece if piece.records else self._opened(piece)
-        epochs = [self._log.epoch_cache.epoch_for_offset(end - 1) or 0]
+        epochs = [self._log.derived.epoch_cache.epoch_for_offset(end - 1) or 0]
         epochs += [header.partition_leader_epoch for _, header in batches(piece.records)]
         return piece._replace(records=piece.records + filler(end - 1, end, max(epochs)))
 
@@ -241,7 +241,7 @@ class LogRepair:
         header = next((header for _, header in batches(piece.records)), None)
         if header is not None and header.base_offset == first:
             return piece
-        epoch = self._log.epoch_cache.epoch_for_offset(first) or 0
+        epoch = self._log.derived.epoch_cache.epoch_for_offset(first) or 0
         epoch = epoch if header is None else min(epoch, header.partition_leader_epoch)
         return piece._replace(records=filler(first, first + 1, epoch) + piece.records)
 
@@ -257,9 +257,9 @@ class LogRepair:
             is_known = peer.cleaned_by > piece.next_offset
             epoch = LeaderEpoch(peer.cleaned_by_epoch) if is_known else None
             log.compaction.will_be_cleaned_by(Offset(max(peer.cleaned_by, piece.next_offset)), epoch)
-        entries = epochs_with(piece, log.epoch_cache)
+        entries = epochs_with(piece, log.derived.epoch_cache)
         if entries is not None:
-            self._epochs.replace(entries)
+            log.derived.epochs.replace(entries)
         compacted_to = max(log.compaction.cleaned_to, log.state.cleaned_by)
         if piece.first_offset < compacted_to and len(piece.records) != damaged.end_position - damaged.position:
             # Records may be back that compaction had removed here. Aborted ones have no entry in an index any more.
@@ -343,14 +343,14 @@ class LogRepair:
         """Moves the range at the end of `previous` to a new, empty segment."""
         log = self._log
         storage = self._log.storage
-        if log.aborted:  # the markers of the range may be in the index of the previous segment
+        if log.derived.aborted:  # the markers of the range may be in the index of the previous segment
             log.damage.lose_state(aborts=(previous.base_offset, missing.end_offset))
             log.damage.save()
         segment = Segment(storage.file_system, storage.pool, storage.directory, base_offset, log.config, now_ms)
         if base_offset < previous.base_offset:  # the log starts within the first batch, which was missing
             previous.remove()
             storage.file_system.sync_folder(storage.directory)
-            log.aborted.remove_between(0, previous.base_offset + 1)
+            log.derived.aborted.remove_between(0, previous.base_offset + 1)
             segment.create()
             log.segments.replace([previous], segment)
         else:
@@ -445,49 +445,14 @@ class LogRepair:
 
     def state_span(self) -> tuple[int, int]:
         """Returns the offsets that `rebuild_state` reads. They must be intact."""
-        log = self._log
-        damage = self._log.damage
-        first, end = damage.aborts_unknown or (log.log_end_offset, 0)
-        if damage.producers_unknown_from is not None:
-            first = min(first, damage.producers_unknown_from)
-            end = log.log_end_offset
-        return self._snapshots.latest_up_to(log.segments.containing(first).base_offset), end
+        return self._log.derived.rebuild_span()
 
     async def rebuild_state(self) -> None:
         """Rebuilds the state of the producers and the aborted transactions, once no range is left."""
-        log = self._log
-        damage = self._log.damage
-        truncations = log.truncations
-        wanted = (damage.producers_unknown_from, damage.aborts_unknown)
-
-        def is_outdated() -> bool:
-            changed = log.truncations != truncations or wanted != (damage.producers_unknown_from, damage.aborts_unknown)
-            return changed or log.closed or bool(damage.ranges)
-
         try:
-            first, end = damage.aborts_unknown or (log.log_end_offset, 0)
-            if damage.producers_unknown_from is not None and not is_outdated():
-                trusted = Offset(damage.producers_unknown_from)
-                first, end = min(first, trusted), log.log_end_offset + 1
-                # If the damaged segment was deleted, even the snapshot where the log begins lacks its batches.
-                self._snapshots.remove_between(trusted + 1, log.segments.base_offset + 1)
-                log.producers.rebuild(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
-            for segment in log.segments.from_offset(first):
-                if is_outdated():
-                    return
-                if segment.base_offset < end and not segment.removed:
-                    log.aborted.rebuild(segment.base_offset)
-                    await next_turn()
-            if is_outdated():
-                return
-            log.aborted.write_out()
-            for index in log.aborted.unsynced:
-                index.sync()
-            log.storage.file_system.sync_folder(log.directory)  # incomplete snapshots must not come back
+            await self._log.derived.rebuild()
         except (OSError, CorruptFileError) as error:
-            raise log.lost_files.error("the state of the producers cannot be rebuilt", error) from error
-        damage.state_was_rebuilt()
-        logger.info("log_state_rebuilt partition=%s first_offset=%d", log.topic_partition, first)
+            raise self._log.lost_files.error("the state of the producers cannot be rebuilt", error) from error
 
 
 def _placeholder_at(offset: int) -> bytes:

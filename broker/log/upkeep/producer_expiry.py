@@ -27,7 +27,7 @@ async def expire_producers(log: PartitionLog, clock: Clock, expiration_ms: int |
 
     It works in short steps, between which the log may change.
     """
-    states = log.producers.states
+    states = log.derived.producers
     states.begin_check(clock.monotonic_ms(), expiration_ms)
     producer_ids = list(states)
     chunks = [producer_ids[first : first + CHUNK_PRODUCERS] for first in range(0, len(producer_ids), CHUNK_PRODUCERS)]
@@ -38,7 +38,7 @@ async def expire_producers(log: PartitionLog, clock: Clock, expiration_ms: int |
         await time_slice.pause()
     if not has_idle or expiration_ms is None:
         return
-    while _may_store(log) and log.producers.states.draft_snapshot():
+    while _may_store(log) and log.derived.producers.draft_snapshot():
         await time_slice.pause()
     if _may_store(log):
         await _store_snapshot(log)
@@ -59,8 +59,8 @@ async def _store_snapshot(log: PartitionLog) -> None:
     deleted.
     """
     file_system = log.storage.file_system
-    snapshots = log.snapshots
-    states = log.producers.states
+    snapshots = log.derived.snapshots
+    states = log.derived.producers
     offset = states.end_offset
     truncations = log.truncations
     active = log.segments.active
@@ -68,7 +68,9 @@ async def _store_snapshot(log: PartitionLog) -> None:
     try:
         _write_file(file_system, path, states.encode(with_idle_times=True))
         await asyncio.to_thread(sync_file, file_system, path)
-        is_current = log.producers.states is states and log.truncations == truncations and log.segments.active is active
+        is_current = (
+            log.derived.producers is states and log.truncations == truncations and log.segments.active is active
+        )
         if is_current and _may_store(log):
             snapshots.adopt(path, offset, active)
             log.storage.note_change()  # another snapshot may be waiting for its removal

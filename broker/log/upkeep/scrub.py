@@ -117,7 +117,7 @@ async def _steps_in(log: PartitionLog, segment: Segment, offset: int) -> AsyncGe
         base_offset=segment.base_offset,
         end_offset=end_offset,
         gaps=log.state.has_gaps,
-        epochs=EpochCache(log.epoch_cache.entries),
+        epochs=EpochCache(log.derived.epoch_cache.entries),
         indexed=indexed.get,
     )
     items = scan.run(position, expected)
@@ -225,11 +225,11 @@ def check_small_files(log: PartitionLog, segment: Segment, *, is_index_wrong: bo
             index.disown_file()
     if segment is not active:
         segment.maybe_write_indexes(final=False)
-    log.aborted.verify(segment.base_offset)
-    log.snapshots.verify(segment.base_offset)
+    log.derived.aborted.verify(segment.base_offset)
+    log.derived.snapshots.verify(segment.base_offset)
     log.summaries.verify(segment)
     if segment is active or (not active.size and log.segments.end_of(segment) == active.base_offset):
-        log.epochs.verify()
+        log.derived.epochs.verify()
         _check_topic_id(log)
         log.state.verify()
     if segment is active:

@@ -60,7 +60,7 @@ def read_also_hidden(log: PartitionLog, offset: int, end_offset: int, max_bytes:
 def abort_markers(log: PartitionLog, start: int, end: int) -> list[AbortMarker]:
     """Returns the same as `PartitionLog.aborted_transactions`, with the offsets of their markers."""
     try:
-        return log.aborted.markers(Offset(start), Offset(end))
+        return log.derived.aborted.markers(Offset(start), Offset(end))
     except (OSError, CorruptFileError) as error:
         raise log.lost_files.error("cannot read the aborted transactions", error) from error
 
@@ -72,8 +72,8 @@ async def producers_at(log: PartitionLog, offset: int) -> ProducerStates:
     :raises LogChangedError: see there.
     """
     truncations = log.truncations
-    snapshots = log.snapshots
-    replay = log.producers.replay()
+    snapshots = log.derived.snapshots
+    replay = log.derived.replay()
     unknown_from = log.damage.producers_unknown_from  # later snapshots lack batches
     trusted = offset if unknown_from is None else min(offset, unknown_from)
     work_bytes = 0

@@ -18,12 +18,12 @@ def gauge_of(log: PartitionLog) -> DiskGauge:
 
 def epoch_entries(log: PartitionLog) -> tuple[EpochEntry, ...]:
     """Returns where each leader epoch begins."""
-    return log.epoch_cache.entries
+    return log.derived.epoch_cache.entries
 
 
 def earliest_epoch(log: PartitionLog) -> LeaderEpoch | None:
     """Returns the oldest leader epoch that the log knows."""
-    return log.epoch_cache.earliest_epoch
+    return log.derived.epoch_cache.earliest_epoch
 
 
 def has_batches(log: PartitionLog) -> bool:

@@ -1,7 +1,4 @@
-"""Writes checked batches at the end of a log, and updates everything that is derived from them.
-
-That is the epoch cache (rule 14), the producers' sequence numbers (rule 17), and the open and aborted transactions.
-"""
+"""Writes checked batches at the end of a log, and passes them on to `derived_state.py`."""
 
 import logging
 from typing import NamedTuple, NoReturn
@@ -9,18 +6,13 @@ from typing import NamedTuple, NoReturn
 from ....proto.identifiers import LeaderEpoch, Offset
 from ....proto.records.batch import (
     CONTROL_FLAG,
-    Buffer,
     RecordBatchHeader,
     set_log_append_time,
     set_offset_and_epoch,
 )
-from ....proto.records.transaction_marker import read_marker
 from ..errors import CorruptFileError
 from ..integrity.lost_files import LostFiles
-from ..integrity.summaries import Summaries
 from ..log_config import LogConfig
-from ..producers.aborted_transactions import AbortedTransactions
-from ..producers.producer_snapshots import ProducerSnapshots
 from ..reading.log_reader import LogReader
 from ..segments.segment import RELATIVE_OFFSET_MAX
 from ..segments.segment_list import SegmentList
@@ -30,8 +22,7 @@ from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from ..storage.rolling import Rolling
 from ..unsynced import Unsynced
-from .leader_epochs import LeaderEpochs
-from .log_producers import LogProducers
+from .derived_state import DerivedState
 from .segment_roller import SegmentRoller
 
 logger = logging.getLogger(__name__)
@@ -59,11 +50,7 @@ class BatchWriter:
         roller: SegmentRoller,
         reader: LogReader,
         state: LogState,
-        epochs: LeaderEpochs,
-        producers: LogProducers,
-        snapshots: ProducerSnapshots,
-        aborted: AbortedTransactions,
-        summaries: Summaries,
+        derived: DerivedState,
         compaction: CompactionProgress,
         lost_files: LostFiles,
         unsynced: Unsynced,
@@ -74,11 +61,7 @@ class BatchWriter:
         self._roller = roller
         self._reader = reader
         self._state = state
-        self._epochs = epochs
-        self._producers = producers
-        self._snapshots = snapshots
-        self._aborted = aborted
-        self._summaries = summaries
+        self._derived = derived
         self._compaction = compaction
         self._lost_files = lost_files
         self._unsynced = unsynced
@@ -106,8 +89,8 @@ class BatchWriter:
         try:
             if segment.indexes_unloaded:  # each append comes here, so it saves the call
                 self._reader.load_index_tails(segment)
-            if leader_epoch != self._epochs.latest:
-                self._epochs.assign(leader_epoch, base_offset)
+            if leader_epoch != self._derived.epochs.latest:
+                self._derived.epochs.assign(leader_epoch, base_offset)
             if must_roll := segment.must_roll(size, max_timestamp, last_offset, now_ms, config):
                 if rolling is Rolling.WHEN_PREPARED and not is_marker:
                     self._roller.require_prepared()
@@ -121,10 +104,7 @@ class BatchWriter:
         except (OSError, CorruptFileError) as error:
             self._append_failed(error)
         if has_producer:
-            if is_marker:
-                self._record_marker(header, base_offset, batch)
-            else:
-                self._producers.states.record(header, base_offset, max_timestamp)
+            self._derived.appended(header, base_offset, max_timestamp, batch, 0)
         self._advance_to(last_offset + 1, size)
         return must_roll
 
@@ -153,12 +133,12 @@ class BatchWriter:
                 self._compaction.will_be_cleaned_by(gap.cleaned_by, gap.cleaned_by_epoch, is_deferred=may_wait)
             self._state.require_synced(may_wait=may_wait)
             if gap is not None:
-                self._producers.states.batch_missing()
+                self._derived.producers.batch_missing()
             for header in headers:
                 size = header.size_bytes
                 pending = end - begin
                 segment = self._segments.active
-                new_epoch = header.partition_leader_epoch != self._epochs.latest
+                new_epoch = header.partition_leader_epoch != self._derived.epochs.latest
                 if new_epoch or segment.must_roll(
                     size, header.max_timestamp, header.last_offset, now_ms, config, pending=pending
                 ):
@@ -166,7 +146,7 @@ class BatchWriter:
                     begin = end
                     run = []
                     if new_epoch:
-                        self._epochs.assign(LeaderEpoch(header.partition_leader_epoch), self._offsets.end)
+                        self._derived.epochs.assign(LeaderEpoch(header.partition_leader_epoch), self._offsets.end)
                     must_roll = segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, config)
                     if must_roll and self._roller.may_roll(rolling, header.last_offset, is_marker=False):
                         # A segment normally begins where the previous one ends. After a very large gap it begins at the
@@ -200,28 +180,15 @@ class BatchWriter:
         begin = segment.size
         for header in run:
             if header.producer_id >= 0:
-                if header.attributes & CONTROL_FLAG:
-                    position = segment.size - begin
-                    self._record_marker(header, header.base_offset, data[position : position + header.size_bytes])
-                else:
-                    self._producers.states.record(header, header.base_offset, header.max_timestamp)
+                self._derived.appended(header, header.base_offset, header.max_timestamp, data, segment.size - begin)
             segment.note(segment.size, header.size_bytes, header.last_offset, header.newest_timestamp)
         self._advance_to(run[-1].next_offset, len(data), len(run))
-
-    def _record_marker(self, header: RecordBatchHeader, offset: int, batch: Buffer) -> None:
-        self._unsynced.marker_appended(offset)
-        aborted = self._producers.states.record_marker(header, offset, read_marker(batch, header))
-        if aborted is not None:
-            self._aborted.add(self._segments.active.base_offset, aborted)
 
     def _advance_to(self, log_end_offset: int, size: int, batches: int = 1) -> None:
         """Updates the end of the log after an append of `size` bytes."""
         self._offsets.move_end(Offset(log_end_offset))
-        self._producers.states.advance_to(log_end_offset)
         self._storage.note_change()
-        if self._snapshots.count_appended(size, batches):
-            self._snapshots.write_within(self._producers.states, self._segments.active.base_offset)
-            self._summaries.write_active(self._producers.states)
+        self._derived.end_advanced(size, batches)
 
     def _append_failed(self, error: OSError | CorruptFileError) -> NoReturn:
         """Removes a half-written batch (rule 27). The caller resigns as leader."""

@@ -1,4 +1,4 @@
-"""Removes segments below the active one: retention drops them from the front, compaction replaces them.
+"""Removes segments below the active one: a deletion drops them from the front, compaction replaces them.
 
 Their log files are renamed at once and deleted later, when nobody can still be reading them.
 """
@@ -10,14 +10,13 @@ from typing import Final
 
 from ....proto.errors import KafkaStorageError
 from ..errors import lacks_descriptors
-from ..producers.aborted_transactions import AbortedTransactions
-from ..producers.producer_snapshots import ProducerSnapshots
 from ..reading.log_reader import LogReader
 from ..segments.segment import Segment
 from ..segments.segment_list import SegmentList
 from ..segments.segment_swap import SegmentSwap
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
+from .derived_state import DerivedState
 
 logger = logging.getLogger(__name__)
 
@@ -33,15 +32,13 @@ class InactiveSegments:
         storage: LogStorage,
         segments: SegmentList,
         reader: LogReader,
-        snapshots: ProducerSnapshots,
-        aborted: AbortedTransactions,
+        derived: DerivedState,
         state: LogState,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._reader = reader
-        self._snapshots = snapshots
-        self._aborted = aborted
+        self._derived = derived
         self._state = state
         self.deleted_files: list[str] = []  # since the last `take_deleted_files`
         self._swap: SegmentSwap | None = None
@@ -56,14 +53,13 @@ class InactiveSegments:
         self._reader.forget_positions()
         for _ in range(count):
             self._segments.drop_first(self.deleted_files)
-        self._snapshots.remove_between(0, self._segments.base_offset)
-        self._aborted.remove_between(0, self._segments.base_offset)
+        self._derived.front_dropped()
 
     def take_deleted_files(self) -> list[str]:
         """Returns the files that were renamed since the last call. The caller removes them later."""
         files, self.deleted_files = self.deleted_files, []
         # A log may have restarted twice at the same offset.
-        return [*dict.fromkeys(files), *self._snapshots.take_deleted_files()]
+        return [*dict.fromkeys(files), *self._derived.snapshots.take_deleted_files()]
 
     # -- compaction
 
@@ -89,8 +85,7 @@ class InactiveSegments:
             self._state.begin_generation()
             self._reader.forget_positions()
             self.deleted_files += swap.switch()
-            self._snapshots.remove_between(old[0].base_offset + 1, end_offset)
-            self._aborted.remove_between(old[0].base_offset, end_offset)
+            self._derived.compacted(old[0].base_offset, end_offset)
             await self._sync_folder()
             if self._swap is swap:
                 self.deleted_files += swap.finish()

@@ -7,14 +7,12 @@ from ....node.process.time_slice import TimeSlice, next_turn
 from ..integrity.lost_files import LostFiles
 from ..integrity.summaries import Summaries
 from ..log_config import LogConfig
-from ..producers.producer_snapshots import ProducerSnapshots
-from ..producers.producer_state import ProducerStates
 from ..segments.segment import RELATIVE_OFFSET_MAX, Segment
 from ..segments.segment_list import SegmentList
 from ..storage.log_storage import LogStorage
 from ..storage.rolling import Rolling, UnpreparedAppend
 from ..unsynced import Unsynced
-from .log_producers import LogProducers
+from .derived_state import DerivedState
 
 _POSITION_MAX: Final = 2**31 - 1
 """An index cannot point to a batch that begins later in its segment."""
@@ -27,16 +25,14 @@ class SegmentRoller:
         self,
         storage: LogStorage,
         segments: SegmentList,
-        producers: LogProducers,
-        snapshots: ProducerSnapshots,
+        derived: DerivedState,
         summaries: Summaries,
         unsynced: Unsynced,
         lost_files: LostFiles,
     ) -> None:
         self._storage = storage
         self._segments = segments
-        self._producers = producers
-        self._snapshots = snapshots
+        self._derived = derived
         self._summaries = summaries
         self._unsynced = unsynced
         self._lost_files = lost_files
@@ -53,7 +49,7 @@ class SegmentRoller:
             await self._unsynced.sync_first_name()
         await next_turn()
         time_slice = TimeSlice()
-        while self._producers.states.draft_snapshot():
+        while self._derived.producers.draft_snapshot():
             await time_slice.pause()
         self._prepared_to_roll = segment
 
@@ -88,7 +84,7 @@ class SegmentRoller:
         if not to_delete:
             self._unsynced.require_first_name()
         old = self._segments.active
-        roll = partial(self._roll_once, self._producers.states, base_offset, config, now_ms, to_delete)
+        roll = partial(self._roll_once, base_offset, config, now_ms, to_delete)
         segment = self._storage.pool.with_descriptor_retry(roll)
         if not to_delete:
             self._summaries.write(old)
@@ -100,18 +96,11 @@ class SegmentRoller:
         storage = self._storage
         return Segment(storage.file_system, storage.pool, storage.directory, base_offset, config, now_ms)
 
-    def _roll_once(
-        self, states: ProducerStates, base_offset: int, config: LogConfig, now_ms: int, to_delete: bool
-    ) -> Segment:
+    def _roll_once(self, base_offset: int, config: LogConfig, now_ms: int, to_delete: bool) -> Segment:
         old = self._segments.active
         if not to_delete:  # otherwise the disk may be full until it is deleted
             old.write_indexes(final=True)
-        states.advance_to(base_offset)
-        if to_delete:
-            self._snapshots.write_within(states, old.base_offset)
-        else:
-            self._snapshots.write(states, sync=False)
-        self._snapshots.keep_only({*(segment.base_offset for segment in self._segments), base_offset})
+        self._derived.rolled(base_offset, to_delete=to_delete)
         segment = self.new_segment(base_offset, config, now_ms)
         try:
             segment.create()

@@ -1,4 +1,4 @@
-"""Truncates a log, or empties it, and updates everything that is derived from its batches."""
+"""Truncates a log, or empties it, in an order of writes that any crash leaves recoverable."""
 
 import logging
 
@@ -12,8 +12,6 @@ from ..integrity.lost_files import LostFiles
 from ..integrity.summaries import Summaries
 from ..log_config import LogConfig
 from ..log_start import LogStart
-from ..producers.aborted_transactions import AbortedTransactions
-from ..producers.producer_snapshots import ProducerSnapshots
 from ..reading.log_reader import LogReader
 from ..segments.segment_list import SegmentList
 from ..segments.segment_search import end_before
@@ -22,9 +20,8 @@ from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from ..unsynced import Unsynced
+from .derived_state import DerivedState
 from .inactive_segments import InactiveSegments
-from .leader_epochs import LeaderEpochs
-from .log_producers import LogProducers
 from .segment_roller import SegmentRoller
 
 logger = logging.getLogger(__name__)
@@ -44,10 +41,7 @@ class Truncation:
         roller: SegmentRoller,
         reader: LogReader,
         state: LogState,
-        epochs: LeaderEpochs,
-        producers: LogProducers,
-        snapshots: ProducerSnapshots,
-        aborted: AbortedTransactions,
+        derived: DerivedState,
         summaries: Summaries,
         compaction: CompactionProgress,
         damage: LogDamage,
@@ -63,10 +57,7 @@ class Truncation:
         self._roller = roller
         self._reader = reader
         self._state = state
-        self._epochs = epochs
-        self._producers = producers
-        self._snapshots = snapshots
-        self._aborted = aborted
+        self._derived = derived
         self._summaries = summaries
         self._compaction = compaction
         self._damage = damage
@@ -82,7 +73,7 @@ class Truncation:
             self._lost_files.restore_folder()
             self._inactive_segments.settle()
             if offset >= self._offsets.end:
-                self._epochs.truncate_from_end(self._offsets.end)
+                self._derived.epochs.truncate_from_end(self._offsets.end)
             elif offset < self._segments.base_offset:
                 self._restart_at(offset, config)
             else:
@@ -121,11 +112,7 @@ class Truncation:
         self._offsets.count_truncation()
         self._offsets.move_end(end_offset)
         self._start.move_to(min(self._start.offset, end_offset))
-        self._epochs.truncate_from_end(end_offset)
-        self._damage.truncated_to(end_offset)
-        self._aborted.truncate_to(end_offset)
-        self._producers.rebuild(end_offset, self._aborted.add)
-        self._summaries.count_unsummarized()
+        self._derived.truncated(end_offset)
         self._unsynced.find_flush_offset()
         self._checkpoint.uncleaned_from(end_offset)
         self._state.limit_removal_marks(end_offset)
@@ -134,7 +121,10 @@ class Truncation:
             # ends.
             self._roller.begin_segment(end_offset, config, 0)
         logger.info(
-            "log_truncated partition=%s epoch=%s end=%d", self._storage.topic_partition, self._epochs.latest, end_offset
+            "log_truncated partition=%s epoch=%s end=%d",
+            self._storage.topic_partition,
+            self._derived.epochs.latest,
+            end_offset,
         )
 
     def restart_at(self, offset: Offset, config: LogConfig) -> None:
@@ -174,16 +164,13 @@ class Truncation:
                 raise
             logger.info("checkpoints_left_for_later partition=%s error=%s", self._storage.topic_partition, error)
         self._segments.replace_all(self._roller.new_segment(offset, config, 0), self._inactive_segments.deleted_files)
-        self._snapshots.remove_all()
-        self._aborted.truncate_to(0)
+        self._derived.all_dropped()
         if self._owes_removal:  # otherwise a power failure could restore the removed segments beside the new ones
             self._storage.file_system.sync_folder(self._storage.directory)
             self._owes_removal = False
         self._start.store()
         self._checkpoint.lower()  # if the disk was full, it has space now; this must succeed before any append
-        self._producers.states.clear(offset)
-        self._epochs.clear()
-        self._damage.state_was_rebuilt()
+        self._derived.restarted(offset)
         self._state.log_was_emptied()
         self._unsynced.find_flush_offset()
         self._checkpoint.uncleaned_from(Offset(0))

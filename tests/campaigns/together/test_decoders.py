@@ -54,7 +54,7 @@ MODULES_BY_REASON = {
         broker/log/reading/log_reader.py broker/log/recovery/loader.py broker/log/segments/bit_flip.py
         broker/log/segments/header_scan.py broker/log/segments/segment.py broker/log/segments/segment_scan.py
         broker/log/segments/segment_search.py broker/log/segments/segment_summary.py
-        broker/log/writing/batch_writer.py broker/replication/partition_request.py client/network/single_fetch.py
+        broker/log/writing/derived_state.py broker/replication/partition_request.py client/network/single_fetch.py
     """,
     "It copies or compares whole batches, with their flags.": """
         broker/log/upkeep/log_repair.py broker/log/upkeep/repair_piece.py broker/log/writing/follower_run.py

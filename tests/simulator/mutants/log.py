@@ -12,8 +12,8 @@ from klamm.broker.log.unsynced import Unsynced
 from klamm.broker.log.upkeep.compaction import batch_filter
 from klamm.broker.log.upkeep.compaction.log_cleaner import LogCleaner
 from klamm.broker.log.writing.batch_writer import BatchWriter
+from klamm.broker.log.writing.derived_state import DerivedState
 from klamm.broker.log.writing.leader_epochs import LeaderEpochs
-from klamm.broker.log.writing.truncation import Truncation
 from klamm.broker.replication import follower_replica
 from klamm.broker.replication.follower_replica import FollowerReplica
 from klamm.broker.replication.replica_logs import ReplicaLogs
@@ -36,11 +36,11 @@ MUTANTS: Final = (
         (17,),
         (
             rewrite(
-                Truncation,
-                "_truncate_files",
+                DerivedState,
+                "truncated",
                 (
-                    "self._producers.rebuild(end_offset, self._aborted.add)",
-                    "self._producers.states = type(self._producers.states)(end_offset)",
+                    "self._replay_producers(end_offset, self.aborted.add)",
+                    "self.producers = type(self.producers)(end_offset)",
                 ),
             ),
         ),
@@ -52,11 +52,11 @@ MUTANTS: Final = (
         (3, 17),
         (
             rewrite(
-                Truncation,
-                "_truncate_files",
+                DerivedState,
+                "truncated",
                 (
-                    "self._producers.rebuild(end_offset, self._aborted.add)",
-                    "self._producers.states.advance_to(end_offset)",
+                    "self._replay_producers(end_offset, self.aborted.add)",
+                    "self.producers.advance_to(end_offset)",
                 ),
             ),
         ),

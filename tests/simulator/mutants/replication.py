@@ -185,7 +185,7 @@ MUTANTS: Final = (
             rewrite(
                 BatchWriter,
                 "write_batch",
-                ("self._epochs.assign(leader_epoch, base_offset)", "pass"),
+                ("self._derived.epochs.assign(leader_epoch, base_offset)", "pass"),
             ),
         ),
     ),

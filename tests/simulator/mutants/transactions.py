@@ -278,8 +278,9 @@ MUTANTS: Final = (
             BatchWriter,
             "_append_run",
             (
-                "self._record_marker(header, header.base_offset, data[position : position + header.size_bytes])",
-                "self._producers.states.record_marker(header, header.base_offset, None)",
+                "self._derived.appended(",
+                "self._derived.producers.record_marker(header, header.base_offset, None) "
+                "if header.attributes & CONTROL_FLAG else self._derived.appended(",
             ),
         ),
     ),

@@ -319,7 +319,7 @@ class Oracles:
         if view is not None:
             self.transactions.look(node.broker_id, partition)
             failed = partition.failure is not None
-            self.commits.led(view, log.log_end_offset, log.epoch_cache.latest_epoch, failed=failed)
+            self.commits.led(view, log.log_end_offset, log.derived.epoch_cache.latest_epoch, failed=failed)
 
     def _look_at_ledger(self) -> None:
         ledger = self.world.ledger
@@ -499,7 +499,7 @@ class Oracles:
             if self.compactions.was_cleaned(process.broker_id, partition) and not damaged:
                 present = offsets_by_key(process, log)
                 self.compactions.truncated(process.broker_id, partition, log.log_end_offset, present)
-            latest = log.epoch_cache.latest_entry
+            latest = log.derived.epoch_cache.latest_entry
             if latest is not None and latest.start_offset >= log.log_end_offset:
                 self.findings.report(
                     14,
@@ -522,7 +522,7 @@ class Oracles:
         self.log_oracle.check_epochs(
             broker_id,
             partition,
-            log.epoch_cache.entries,
+            log.derived.epoch_cache.entries,
             log.log_start_offset,
             log.log_end_offset,
             known_from=max(log.log_start_offset, self.logs.of(broker_id, partition).deleted_below),

@@ -130,7 +130,7 @@ class BucketOracle(Findings):
             self._forgetful.add(key)
             self.seen["leaders behind the bucket"] += 1
         uploaded_in = record.newest[-1].blocks[-1].leader_epoch if record.is_tiered and record.newest else None
-        epoch = log.epoch_cache.epoch_for_offset(log.log_end_offset - 1)
+        epoch = log.derived.epoch_cache.epoch_for_offset(log.log_end_offset - 1)
         # An empty log continues the newest object, unless a recovery has forgotten later ones.
         if epoch is None and log.log_end_offset <= record.end_offset:
             epoch = uploaded_in
@@ -141,7 +141,7 @@ class BucketOracle(Findings):
         self._lineages.setdefault(key, {})[partition.leader_epoch or 0] = own
         if record.is_tiered and key not in self._forgetful and not log.damage.any:
             for header in (each.header for each in _from(own, record.start_offset)):
-                if header.producer_id >= 0 and log.producers.states.get(header.producer_id) is None:
+                if header.producer_id >= 0 and log.derived.producers.get(header.producer_id) is None:
                     self.report(17, f"the leader of {partition} does not know the producer of {header.base_offset}")
 
     def _appended(self, appended: Any, log: PartitionLog, data: bytes, *, leader_epoch: int, **named: Any) -> None:

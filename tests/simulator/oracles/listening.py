@@ -217,7 +217,7 @@ class _Logs:
             return expire(retention, partition, *arguments)
         finally:
             if log.log_start_offset > start_offset:
-                epoch = log.epoch_cache.latest_epoch or 0
+                epoch = log.derived.epoch_cache.latest_epoch or 0
                 self._oracles.commits.deleted(self._key(log), epoch, log.log_start_offset)
 
     def _punched(self, _: bool, disk: FakeFileSystem, descriptor: int, position: int, size: int) -> None:

@@ -116,8 +116,8 @@ class ReplicaOracle:
         if partition in self._logs.compacted:
             return
         where = f"broker {broker_id} for {self._logs.name(partition)}"
-        for producer_id in log.producers.states:
-            entry = log.producers.states.get(producer_id)
+        for producer_id in log.derived.producers:
+            entry = log.derived.producers.get(producer_id)
             if entry is not None and entry.batches and entry.batches[-1].last_offset >= log.log_end_offset:
                 self._report(
                     17,
@@ -133,7 +133,7 @@ class ReplicaOracle:
         for producer_id, batch in newest.items():
             if batch.base_sequence < 0 or self._logs.name(partition).startswith("__"):
                 continue  # the end of a transaction, or written by a coordinator, which does not number its batches
-            entry = log.producers.states.get(producer_id)
+            entry = log.derived.producers.get(producer_id)
             remembered = None
             if entry is not None and entry.batches:
                 remembered = (entry.epoch, entry.batches[-1].last_sequence)

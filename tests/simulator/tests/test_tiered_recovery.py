@@ -62,9 +62,9 @@ def test_a_new_replica_knows_the_producers_of_forgotten_uploads(forgets_tiering:
         await it.world.until(lambda: node.serving, "the new broker serves")
         await it.admin.alter_partition_reassignments({T: [1, node.broker_id]})
         await it.world.until(lambda: leader.replication_factor == 2, "the new replica is in sync")
-        producers = it.replica(node).log.producers.states
+        producers = it.replica(node).log.derived.producers
         assert len(producers) == 2
-        assert producers.encode() == leader.log.producers.states.encode()
+        assert producers.encode() == leader.log.derived.producers.encode()
 
     with_topic(scenario, NOT_TIERED if forgets_tiering else TIERED, brokers=1)
 

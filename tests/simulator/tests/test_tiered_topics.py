@@ -176,8 +176,8 @@ def test_a_new_replica_skips_the_history_and_knows_its_producers() -> None:
         new, old = it.replica(node), it.leader
         assert new.in_isr and old.log.log_start_offset == 0 < old.bucket.record.end_offset == new.log.log_start_offset
         assert (
-            len(new.log.producers.states) == 2
-            and new.log.producers.states.encode() == old.log.producers.states.encode()
+            len(new.log.derived.producers) == 2
+            and new.log.derived.producers.encode() == old.log.derived.producers.encode()
         )
         it.world.bucket.is_down = False
         await it.admin.alter_partition_reassignments({T: [node.broker_id]})
@@ -214,7 +214,7 @@ def test_a_power_failure_does_not_cost_the_producers_of_the_history() -> None:
             (node := it.leader_node).fail_power()
         node.start()
         await asyncio.sleep(5)
-        assert it.leader.log.log_start_offset > 0 and len(it.leader.log.producers.states) == 2
+        assert it.leader.log.log_start_offset > 0 and len(it.leader.log.derived.producers) == 2
 
     with_topic(scenario, TIERED | {"flush.messages": NO_SYNCS}, brokers=1)
 

@@ -200,7 +200,7 @@ def test_the_oracle_knows_which_replicas_have_a_marker(
 ) -> None:
     entry = None if epoch is None else SimpleNamespace(epoch=epoch, transaction_start=5 if is_open else None)
     log: Any = SimpleNamespace(
-        log_start_offset=log_start, producers=SimpleNamespace(states={} if entry is None else {9: entry})
+        log_start_offset=log_start, derived=SimpleNamespace(producers={} if entry is None else {9: entry})
     )
     view = LogView()
     if marked is not None:

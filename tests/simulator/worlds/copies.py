@@ -122,7 +122,7 @@ class CopyOracles(Oracles):
             wanted = [each for key, each in latest.items() if each[1][1] is not None or key in kept]
         if missing := set(wanted) - set(found):
             raise Breach(48, f"{log} lacks offset {min(missing)[0]}")
-        if len(log.producers.states.transactions):
+        if len(log.derived.producers.transactions):
             raise Breach(48, f"{log} has an open transaction, and its source has none")
         if any(parse_header(each).partition_leader_epoch >= _FOREIGN_EPOCH for each in read_log(log).values()):
             raise Breach(48, f"{log} has a leader epoch of its source")

@@ -197,7 +197,7 @@ class Run:
     def _acked(self, partition: Partition, offset: Offset, batch: bytes) -> None:
         self.acks += 1
         stored = bytearray(batch)
-        epoch = partition.log.epoch_cache.epoch_for_offset(offset)
+        epoch = partition.log.derived.epoch_cache.epoch_for_offset(offset)
         assert epoch is not None
         set_offset_and_epoch(stored, offset, epoch)
         self.oracles.acked.setdefault(partition.topic_id_partition, {})[offset] = bytes(stored)

@@ -457,7 +457,7 @@ class ReplicaWorld:
                 lines.append(
                     f"  {partition} epoch={partition.leader_epoch} leader={partition.leader_id} "
                     f"log={log.log_start_offset}..{log.log_end_offset} hw={partition.high_watermark} "
-                    f"epochs={[tuple(entry) for entry in log.epoch_cache.entries]}"
+                    f"epochs={[tuple(entry) for entry in log.derived.epoch_cache.entries]}"
                 )
                 if partition.leader is not None:
                     state = partition.leader.state

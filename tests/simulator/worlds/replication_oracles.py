@@ -92,7 +92,7 @@ class Oracles:
             lost = joins_as is not None and joins_as <= self._cluster.brokers[member].lost_data_in_epoch
             if log is not None and not lost and self._holds_its_word(member, broker.image):
                 assert high_watermark <= log.log_end_offset, f"rule 5: {partition} is past the log end of {member}"
-        latest = partition.log.epoch_cache.latest_epoch
+        latest = partition.log.derived.epoch_cache.latest_epoch
         assert latest == epoch or partition.failure is not None, "rule 13: a leader without its epoch in the cache"
 
     def _seen(self, key: tuple[int, TopicIdPartition, int, int]) -> int:

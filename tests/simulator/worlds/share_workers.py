@@ -74,7 +74,9 @@ class Worker(Member):
         offsets = {self.random.randint(-1, log.log_end_offset + 1) for _ in range(2)} - {job.offset for job in jobs}
         return [
             Claim(
-                offset, log.epoch_cache.epoch_for_offset(offset) or 0, self.random.choice((1, 1, limit - 1, limit + 1))
+                offset,
+                log.derived.epoch_cache.epoch_for_offset(offset) or 0,
+                self.random.choice((1, 1, limit - 1, limit + 1)),
             )
             for offset in sorted(offsets)
         ]

@@ -150,7 +150,7 @@ def test_replicas_must_agree_on_what_was_aborted(config: LogConfig) -> None:
     for disk in replicas.disks.values():
         end(disk.log, 7, commits=False)
     assert replicas.verify().ok
-    replicas.disks[3].log.aborted._indexes.clear()
+    replicas.disks[3].log.derived.aborted._indexes.clear()
     assert replicas.verify().findings == [Finding("different", (3,), 0, 1, (1, 2))]
 
 

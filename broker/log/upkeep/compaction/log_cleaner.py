@@ -285,7 +285,7 @@ class LogCleaner:
             now_ms=now_ms,
             # Full disks can hold the high watermark for ever. A compacted segment has no index of aborted transactions,
             # so it must have none past the limit.
-            may_end_within=log.disk.is_full and not log.aborted.markers(limit, log.log_end_offset),
+            may_end_within=log.disk.is_full and not log.derived.aborted.markers(limit, log.log_end_offset),
         )
         is_urgent = log.disk.is_full or bool(log.compaction.needed_bytes)
         return cleanable._replace(overdue=True) if cleanable is not None and is_urgent else cleanable
@@ -330,7 +330,7 @@ class LogCleaner:
         high_watermark = self._logs.high_watermark(TopicIdPartition(log.topic_id, log.topic_partition.partition))
         parts = [part for part in _facts(log, self._clock.wall_ms()) if part[0].base_offset < cleanable.end_offset]
         gaps = log.state.has_gaps
-        epochs = EpochCache(log.epoch_cache.entries)
+        epochs = EpochCache(log.derived.epoch_cache.entries)
         sources = [
             SourceFile(
                 segment.path, segment.size, segment.base_offset, facts.end_offset, gaps, epochs, log.log_start_offset
@@ -342,7 +342,7 @@ class LogCleaner:
             for source, (facts, _) in zip(sources, parts, strict=True)
             if facts.end_offset > cleanable.first_dirty_offset
         ]
-        aborted = log.aborted.sources()
+        aborted = log.derived.aborted.sources()
         cleaning = Cleaning(
             self._file_system,
             log.directory,
@@ -372,7 +372,7 @@ class LogCleaner:
             wanted = [part for part in parts if part[0].base_offset < offsets.end_offset]
             totals: list[CleanedBytes] = []
             # Once per compaction, because it takes time. Later batches are not part of this compaction anyway.
-            needs = ProducerNeeds(log.producers.states.last_offsets(), log.producers.states.marker_epochs())
+            needs = ProducerNeeds(log.derived.producers.last_offsets(), log.derived.producers.marker_epochs())
             # Aborted records are removed because of their marker, which may lie after the last key in the map.
             end_offset = min(wanted[-1][0].end_offset, high_watermark) if aborted and wanted else offsets.end_offset
             transactions = TransactionFilter(end_offset)
@@ -520,7 +520,9 @@ def _needs_later_index(log: PartitionLog, end_offset: int) -> bool:
 
     Compacting that segment would remove its index.
     """
-    return end_offset > log.compaction.cleaned_to and bool(log.aborted.markers(Offset(end_offset), Offset(end_offset)))
+    return end_offset > log.compaction.cleaned_to and bool(
+        log.derived.aborted.markers(Offset(end_offset), Offset(end_offset))
+    )
 
 
 def _first_dirty_offset(log: PartitionLog) -> int:
@@ -562,7 +564,7 @@ def _log_cleaned(
         "log_cleaned partition=%s epoch=%s from=%d to=%d keys=%d segments=%d bytes_read=%d bytes_written=%d "
         "records_read=%d records_kept=%d took_ms=%d",
         log.topic_partition,
-        log.epoch_cache.latest_epoch,
+        log.derived.epoch_cache.latest_epoch,
         cleanable.first_dirty_offset,
         offsets.end_offset,
         len(offsets),

@@ -119,7 +119,7 @@ class ClusterTransactions:
 
     def may_lack_marker(self, state: PartitionImage, leader: Partition, first_offset: int) -> bool:
         """The exception of T9: an earlier leader had this open transaction, and committed records were given up."""
-        epoch = leader.log.epoch_cache.epoch_for_offset(first_offset)
+        epoch = leader.log.derived.epoch_cache.epoch_for_offset(first_offset)
         return not self._is_kept(state) and (epoch is None or epoch < state.leader_epoch)
 
     def _leader(self, state: PartitionImage) -> Partition | None:

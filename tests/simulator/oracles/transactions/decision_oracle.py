@@ -35,7 +35,7 @@ def is_marked(log: PartitionLog, prepared: StateRecord, leaders_view: LogView | 
     """True if a replica has the marker of this Prepare record, or its log begins after that, because retention has
     removed the marker before the replica came back. `leaders_view` tells where the marker was.
     """
-    entry = log.producers.states.get(prepared.producer_id)
+    entry = log.derived.producers.get(prepared.producer_id)
     if entry is not None:
         return entry.epoch >= prepared.producer_epoch and entry.transaction_start is None
     marked = None if leaders_view is None else leaders_view.marked.get(prepared.producer_id)

@@ -117,7 +117,7 @@ class TransactionLogOracle:
         assert view is not None
         expected = view.last_stable_offset(high_watermark, start)
         # A snapshot has only the open transactions, as in Kafka. The outcome of the others cannot change any more.
-        highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log.snapshots, 0))
+        highest = view.last_stable_offset(high_watermark, start, self.snapshots_loaded.get(log.derived.snapshots, 0))
         if last_stable_offset > highest or (last_stable_offset < expected and self._known[log].is_complete):
             self._report(
                 "T17",
@@ -125,7 +125,7 @@ class TransactionLogOracle:
                 f"watermark is {high_watermark}, and open are {view.open}",
             )
         for producer_id, opened in view.open.items():
-            entry = log.producers.states.get(producer_id)
+            entry = log.derived.producers.get(producer_id)
             if entry is None or entry.transaction_start is None:
                 self._report(
                     "T20", f"{where}: producer {producer_id} with a transaction from {opened.first_offset} is forgotten"

@@ -142,10 +142,10 @@ def test_a_failed_epoch_checkpoint_appends_nothing(disk: FakeFileSystem, log: Pa
     disk.fail_next("replace", path_end=".tmp")
     with pytest.raises(KafkaStorageError):
         append(log, b"new", epoch=4)
-    assert log.epoch_cache.entries == ((0, 0),)
+    assert log.derived.epoch_cache.entries == ((0, 0),)
     assert log.log_end_offset == 10
     append(log, b"new", epoch=4)
-    assert log.epoch_cache.entries == ((0, 0), (4, 10))
+    assert log.derived.epoch_cache.entries == ((0, 0), (4, 10))
     disk.fail_next("pwrite", path_end="leader-epoch-checkpoint")
     disk.fail_next("pwrite", path_end=".tmp")
     with pytest.raises(KafkaStorageError):

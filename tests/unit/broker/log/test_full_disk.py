@@ -159,14 +159,14 @@ def test_a_truncation_on_a_full_disk_owes_the_epochs_until_the_next_append(
     disk.fail_next("pwrite", errno.ENOSPC, path_end="checkpoint.tmp")
     log.truncate_to(Offset(end))
     assert (log.failure, log.log_end_offset) == (None, end)
-    assert log.epoch_cache.entries == ((0, 0), (1, 4), (2, 8))[: 3 if end > 8 else 2]
-    latest = log.epoch_cache.latest_epoch or LeaderEpoch(0)
+    assert log.derived.epoch_cache.entries == ((0, 0), (1, 4), (2, 8))[: 3 if end > 8 else 2]
+    latest = log.derived.epoch_cache.latest_epoch or LeaderEpoch(0)
     disk.fail_next("pwrite", errno.ENOSPC, path_end="checkpoint.tmp")
     with pytest.raises(KafkaStorageError):
         append(log, b"new", epoch=latest)
     append(log, b"new", epoch=latest)
     assert content(reopened(disk)) == content(log)
-    assert read_epochs(disk, f"{DIRECTORY}/leader-epoch-checkpoint") == list(log.epoch_cache.entries)
+    assert read_epochs(disk, f"{DIRECTORY}/leader-epoch-checkpoint") == list(log.derived.epoch_cache.entries)
 
 
 @pytest.mark.parametrize("config", [LogConfig(index_interval_bytes=100), SMALL], ids=["one segment", "several"])
@@ -181,10 +181,10 @@ def test_retention_frees_a_full_disk(disk: FakeFileSystem, config: LogConfig) ->
     for path in log.inactive_segments.take_deleted_files():
         disk.remove(path)
     append(log, b"new", epoch=4, producer_id=1, base_sequence=20)
-    assert log.epoch_cache.entries == ((4, 20),)
+    assert log.derived.epoch_cache.entries == ((4, 20),)
     for again in (reopened(disk, log_start_offset=20), reopened(disk, log_start_offset=20, recovery_point=21)):
         assert content(again) == content(log)
-        assert again.epoch_cache.entries == log.epoch_cache.entries
+        assert again.derived.epoch_cache.entries == log.derived.epoch_cache.entries
 
 
 def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: PartitionLog) -> None:
@@ -192,11 +192,11 @@ def test_the_front_of_a_log_goes_on_a_full_disk_too(disk: FakeFileSystem, log: P
         append(log, b"x" * 20, epoch=3)
     disk.capacity = disk.used
     assert apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(log.log_end_offset - 1)) == 3
-    before = content(log), log.epoch_cache.entries
+    before = content(log), log.derived.epoch_cache.entries
     disk.crash()
     disk.capacity = None
     again = reopened(disk)
-    assert (content(again), again.epoch_cache.entries) == before
+    assert (content(again), again.derived.epoch_cache.entries) == before
 
 
 def test_segments_whose_new_names_find_no_space_are_deleted_when_it_is_tried_again(
@@ -254,7 +254,7 @@ def test_records_can_be_deleted_on_a_full_disk_but_not_at_once_for_good(
 ) -> None:
     disk.capacity = disk.used
     assert log.advance_log_start_to(Offset(5))
-    assert (log.log_start_offset, log.epoch_cache.entries[0]) == (5, (1, 5))
+    assert (log.log_start_offset, log.derived.epoch_cache.entries[0]) == (5, (1, 5))
     listen(log, write_checkpoints=full)
     with pytest.raises(KafkaStorageError):
         log.advance_log_start_to(Offset(9), at_once=True)
@@ -320,10 +320,10 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
             log,
         ) == (2_000 + newest, newest)
         assert offset_for_timestamp(log, 2_000 + newest - 1) == (2_000 + newest - 1, newest - 1)
-        assert log.epoch_cache.entries[-1].epoch == 3
+        assert log.derived.epoch_cache.entries[-1].epoch == 3
     disk.capacity = None
     append(log, b"new", epoch=3)
-    assert read_epochs(disk, f"{DIRECTORY}/leader-epoch-checkpoint") == list(log.epoch_cache.entries)
+    assert read_epochs(disk, f"{DIRECTORY}/leader-epoch-checkpoint") == list(log.derived.epoch_cache.entries)
     log.close()
     again = reopened(disk, clean=True, recovery_point=log.log_end_offset)
     assert content(again) == content(log)

@@ -198,8 +198,8 @@ class LogMachine(RuleBasedStateMachine):
         for base, following, epoch, data in self.batches:
             assert parse_header(data).partition_leader_epoch == epoch
             if following > self.start:
-                assert self.log.epoch_cache.epoch_for_offset(max(base, self.start)) == epoch
-        entries = self.log.epoch_cache.entries
+                assert self.log.derived.epoch_cache.epoch_for_offset(max(base, self.start)) == epoch
+        entries = self.log.derived.epoch_cache.entries
         assert not entries or entries[0].start_offset >= self.start
 
     @rule(data=st.data())

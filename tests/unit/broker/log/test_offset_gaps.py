@@ -83,7 +83,7 @@ def test_a_read_stops_below_its_end_also_in_a_gap(disk: FakeFileSystem) -> None:
 @pytest.mark.parametrize("epochs", [True, False], ids=["with epochs", "epochs lost"])
 def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean: bool, epochs: bool) -> None:
     log = gappy(disk, *PLACES)
-    before, entries = content(log), log.epoch_cache.entries
+    before, entries = content(log), log.derived.epoch_cache.entries
     if clean:
         log.close()
     else:
@@ -91,7 +91,7 @@ def test_a_log_with_gaps_is_the_same_after_a_restart(disk: FakeFileSystem, clean
     if not epochs:
         disk.remove(f"{DIRECTORY}/leader-epoch-checkpoint")
     again = reopened(disk, clean=clean, recovery_point=54 if clean else 0)
-    assert (content(again), again.log_end_offset, again.epoch_cache.entries) == (before, 54, entries)
+    assert (content(again), again.log_end_offset, again.derived.epoch_cache.entries) == (before, 54, entries)
     take(again, 60, 1, 4)
     assert again.log_end_offset == 61
 
@@ -123,7 +123,7 @@ def test_the_marker_is_on_the_disk_before_the_gap(disk: FakeFileSystem) -> None:
 def test_an_epoch_begins_where_the_batch_before_it_ends(disk: FakeFileSystem) -> None:
     """Another replica may hold records of an older epoch in the gap. They must not pass for the leader's."""
     log = gappy(disk, *PLACES)
-    assert [tuple(entry) for entry in log.epoch_cache.entries] == [(0, 0), (1, 10), (3, 12), (4, 33)]
+    assert [tuple(entry) for entry in log.derived.epoch_cache.entries] == [(0, 0), (1, 10), (3, 12), (4, 33)]
     assert log.end_offset_for_epoch(LeaderEpoch(1)) == (1, 12)
     assert log.end_offset_for_epoch(LeaderEpoch(2)) == (1, 12)
     assert log.end_offset_for_epoch(LeaderEpoch(3)) == (3, 33)
@@ -137,7 +137,7 @@ def test_a_truncation_leaves_a_log_that_a_restart_finds_the_same(target: int) ->
     kept = [(base, base + count) for base, count, _ in PLACES if base + count <= target]
     end = kept[-1][1] if kept else 0
     assert (offsets(content(log)), log.log_end_offset) == (kept, end)
-    assert all(entry.start_offset < end for entry in log.epoch_cache.entries)
+    assert all(entry.start_offset < end for entry in log.derived.epoch_cache.entries)
     disk.crash()
     again = reopened(disk, recovery_point=log.recovery_point)
     assert (offsets(content(again)), again.log_end_offset) == (kept, end)
@@ -370,23 +370,23 @@ def test_what_a_power_failure_brings_back_of_an_emptied_log_is_known_to_lack_rec
 @pytest.mark.rules("17")
 def test_what_a_gap_held_may_have_been_of_any_producer(disk: FakeFileSystem) -> None:
     log = gappy(disk, (0, 2, 0), (2, 1, 0))
-    assert log.producers.states.forgotten_up_to == NO_PRODUCER
+    assert log.derived.producers.forgotten_up_to == NO_PRODUCER
     take(log, 9, 1)
-    assert log.producers.states.forgotten_up_to == ANY_PRODUCER
+    assert log.derived.producers.forgotten_up_to == ANY_PRODUCER
     disk.crash()
     again = reopened(disk)
-    assert again.producers.states.forgotten_up_to == ANY_PRODUCER
+    assert again.derived.producers.forgotten_up_to == ANY_PRODUCER
     again.truncate_to(Offset(3))  # and again nothing is missing
-    assert again.producers.states.forgotten_up_to == NO_PRODUCER
+    assert again.derived.producers.forgotten_up_to == NO_PRODUCER
 
 
 @pytest.mark.rules("17")
 def test_a_gap_in_front_and_an_emptied_batch_count_too(disk: FakeFileSystem) -> None:
-    assert gappy(disk, (1, 1, 0)).producers.states.forgotten_up_to == ANY_PRODUCER
+    assert gappy(disk, (1, 1, 0)).derived.producers.forgotten_up_to == ANY_PRODUCER
     log = new_log(FakeFileSystem())
     batch = bytes(record_batch([b"x"] * 3, leader_epoch=0))
     log.append_as_follower(empty_batch(parse_header(batch)), gaps=True)
-    assert log.producers.states.forgotten_up_to == ANY_PRODUCER
+    assert log.derived.producers.forgotten_up_to == ANY_PRODUCER
 
 
 @pytest.mark.parametrize("bit", [20, 30, 37, 50])

@@ -40,7 +40,7 @@ def test_a_leader_assigns_offsets_and_its_epoch(log: PartitionLog) -> None:
     assert (second.base_offset, log.log_end_offset) == (2, 3)
     headers = [header for _, header in batches(content(log))]
     assert [(header.base_offset, header.partition_leader_epoch) for header in headers] == [(0, 3), (2, 4)]
-    assert log.epoch_cache.entries == ((3, 0), (4, 2))
+    assert log.derived.epoch_cache.entries == ((3, 0), (4, 2))
 
 
 def test_log_append_time_is_stamped_and_signed(log: PartitionLog) -> None:
@@ -123,8 +123,8 @@ def test_a_follower_takes_what_the_leader_has_byte_by_byte(disk: FakeFileSystem,
             memoryview(log.read(follower.log_end_offset, max_bytes=500, end_offset=log.log_end_offset))
         )
     assert content(follower) == content(log)
-    assert follower.epoch_cache.entries == log.epoch_cache.entries
-    assert follower.producers.states.encode() == log.producers.states.encode()
+    assert follower.derived.epoch_cache.entries == log.derived.epoch_cache.entries
+    assert follower.derived.producers.encode() == log.derived.producers.encode()
 
 
 def test_a_follower_takes_nothing_that_is_damaged_or_does_not_follow(log: PartitionLog) -> None:
@@ -146,7 +146,7 @@ def test_a_new_follower_may_begin_inside_a_batch(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(7))
     log.append_as_follower(bytes(record_batch([b"a"] * 4, base_offset=5)))
     assert (log.log_start_offset, log.log_end_offset) == (7, 9)
-    assert [start_offset for _, start_offset in log.epoch_cache.entries] == [7], "rule 14"
+    assert [start_offset for _, start_offset in log.derived.epoch_cache.entries] == [7], "rule 14"
     assert offsets(log.read(Offset(7), max_bytes=100, end_offset=Offset(9))) == [(5, 9)]
     with pytest.raises(OffsetOutOfRangeError):
         log.read(Offset(6), max_bytes=100, end_offset=Offset(9))
@@ -190,9 +190,9 @@ def test_the_epoch_cache_is_truncated_even_where_the_log_is_not(log: PartitionLo
     append(log, b"a", epoch=1)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
     log.truncate_to(Offset(1))  # KAFKA-10706
-    assert log.epoch_cache.entries == ((1, 0),)
+    assert log.derived.epoch_cache.entries == ((1, 0),)
     log.append_as_follower(bytes(record_batch(base_offset=1, leader_epoch=3)))
-    assert log.epoch_cache.entries == ((1, 0), (3, 1))
+    assert log.derived.epoch_cache.entries == ((1, 0), (3, 1))
 
 
 @pytest.mark.rules("14")
@@ -200,7 +200,7 @@ def test_the_epoch_cache_follows_the_log_start(log: PartitionLog) -> None:
     for epoch in range(5):
         append(log, b"a", b"b", epoch=epoch)
     log.advance_log_start_to(Offset(5))
-    assert log.epoch_cache.entries == ((2, 5), (3, 6), (4, 8))
+    assert log.derived.epoch_cache.entries == ((2, 5), (3, 6), (4, 8))
     assert log.end_offset_for_epoch(LeaderEpoch(0)) == (0, 5)
 
 
@@ -320,12 +320,12 @@ def test_descriptors_are_bounded(disk: FakeFileSystem) -> None:
 def test_close_and_reopen_keep_everything(disk: FakeFileSystem, log: PartitionLog) -> None:
     for number in range(25):
         append(log, b"%d" % number, epoch=number // 10, producer_id=9, base_sequence=number, timestamp=number)
-    before, states = content(log), log.producers.states.encode()
+    before, states = content(log), log.derived.producers.encode()
     log.close()
     again = reopened(disk, clean=True, recovery_point=25)
     assert content(again) == before
-    assert again.epoch_cache.entries == log.epoch_cache.entries
-    assert again.producers.states.encode() == states
+    assert again.derived.epoch_cache.entries == log.derived.epoch_cache.entries
+    assert again.derived.producers.encode() == states
     assert again.recovery_point == 25
     assert offset_for_timestamp(again, 17) == (17, 17)
     assert max_timestamp(
@@ -382,7 +382,7 @@ def test_a_new_log_start_waits_for_no_disk(disk: FakeFileSystem) -> None:
     syncs = disk.syncs
     assert apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(30)) > 0
     assert log.advance_log_start_to(Offset(35))
-    assert log.epoch_cache.entries[0] == (8, 35)
+    assert log.derived.epoch_cache.entries[0] == (8, 35)
     assert disk.syncs == syncs
     assert are_epochs_due(log)
 
@@ -483,7 +483,7 @@ def test_the_epochs_are_right_after_a_power_failure_whatever_the_disk_has_of_the
     apply_retention(log, NOW_MS + 8 * DAY_MS, Offset(30))
     start = random.randint(log.log_start_offset, 39)
     log.advance_log_start_to(Offset(start))
-    before, entries = content(log), log.epoch_cache.entries
+    before, entries = content(log), log.derived.epoch_cache.entries
     disk.power_failure(random)
     again = reopened(disk, recovery_point=40, log_start_offset=start)
-    assert (content(again), again.epoch_cache.entries) == (before, entries)
+    assert (content(again), again.derived.epoch_cache.entries) == (before, entries)

@@ -136,7 +136,9 @@ def test_a_log_that_starts_over_at_an_earlier_offset_knows_its_epochs() -> None:
         for _ in range(3):
             append(log, epoch=2)
         log = _after_power_failure(disk, log, random)
-        assert {log.epoch_cache.epoch_for_offset(offset) for offset in range(log.log_end_offset)} <= {2}, f"seed {seed}"
+        assert {log.derived.epoch_cache.epoch_for_offset(offset) for offset in range(log.log_end_offset)} <= {2}, (
+            f"seed {seed}"
+        )
 
 
 @pytest.mark.job("slow")

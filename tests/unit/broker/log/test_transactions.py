@@ -151,10 +151,10 @@ def test_a_repeated_marker_changes_nothing_and_is_not_refused(log: PartitionLog)
     write(log, 7, b"a", epoch=1)
     end(log, 7, epoch=2, version=2)
     append(log, b"later")
-    before, states = content(log), log.producers.states.encode()
+    before, states = content(log), log.derived.producers.encode()
     repeated = end(log, 7, epoch=2, version=2)
     assert (repeated.last_offset, repeated.duplicate) == (2, True)
-    assert (content(log), log.producers.states.encode()) == (before, states)
+    assert (content(log), log.derived.producers.encode()) == (before, states)
 
 
 @pytest.mark.rules("T10")
@@ -196,7 +196,7 @@ def test_a_batch_outside_of_the_open_transaction_is_refused(log: PartitionLog) -
 
 @pytest.mark.rules("T12")
 def test_in_version_2_an_unknown_producer_begins_at_zero_under_every_leader(log: PartitionLog) -> None:
-    states = log.producers.states
+    states = log.derived.producers
     states.forgotten_up_to = ANY_PRODUCER
     states.take_any_sequence_of(7)
     header = parse_header(record_batch(producer_id=7, base_sequence=1, transactional=True))
@@ -307,7 +307,7 @@ def test_a_follower_knows_the_same_transactions(log: PartitionLog) -> None:
     follower = new_log(FakeFileSystem())
     while follower.log_end_offset < log.log_end_offset:
         follower.append_as_follower(log.read(follower.log_end_offset, max_bytes=700, end_offset=log.log_end_offset))
-    assert follower.producers.states.encode() == log.producers.states.encode()
+    assert follower.derived.producers.encode() == log.derived.producers.encode()
     for high_watermark in range(100, log.log_end_offset + 1):
         assert stable(follower, high_watermark) == stable(log, high_watermark)
 
@@ -333,14 +333,14 @@ def test_a_producer_with_an_open_transaction_is_never_forgotten(
     monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 4)
     for producer_id in range(6):
         write(log, producer_id, b"v")
-    assert list(log.producers.states) == [*range(6)]
+    assert list(log.derived.producers) == [*range(6)]
     for now in (0, 10_000):
-        assert expire(log.producers.states, now, 1_000) == 0
+        assert expire(log.derived.producers, now, 1_000) == 0
     for producer_id in range(6):
         end(log, producer_id)
     for producer_id in (10, 11, 12):  # two go for each new one, until there are no more than the maximum
         append(log, producer_id=producer_id, base_sequence=0)
-    assert list(log.producers.states) == [5, 10, 11, 12]
+    assert list(log.derived.producers) == [5, 10, 11, 12]
 
 
 def test_the_search_for_an_idle_producer_ends_after_a_thousand_open_transactions(
@@ -353,11 +353,11 @@ def test_the_search_for_an_idle_producer_ends_after_a_thousand_open_transactions
         write(log, producer_id, b"v")
     for producer_id in range(10, 13):
         append(log, producer_id=producer_id, base_sequence=0)
-    assert len(log.producers.states) == 7
+    assert len(log.derived.producers) == 7
 
 
 def test_a_marker_counts_as_activity(log: PartitionLog) -> None:
-    states: ProducerStates = log.producers.states
+    states: ProducerStates = log.derived.producers
     write(log, 7, b"a")
     end(log, 7)
     expire(states, 0, 1_000)

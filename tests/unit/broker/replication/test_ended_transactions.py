@@ -12,7 +12,7 @@ def test_a_follower_keeps_an_ended_transaction_only_until_its_marker_is_committe
     end(source, 7)
     partition = follower_of(CleanedDisk(), 1)
     partition.apply_leader_response(response(partition, records=content(source), high_watermark=1))
-    transactions = partition.log.producers.states.transactions
+    transactions = partition.log.derived.producers.transactions
     assert transactions.any
     partition.apply_leader_response(response(partition, high_watermark=2))
     assert not transactions.any

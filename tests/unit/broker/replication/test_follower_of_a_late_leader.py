@@ -70,7 +70,7 @@ def test_a_follower_with_nothing_to_truncate_forgets_its_epoch_at_the_first_answ
     _, partition = follower(own_end=LEADERS_START)
     receive_end_of_epoch_0(partition)
     assert partition.log.log_start_offset == LEADERS_START
-    assert partition.log.epoch_cache.latest_epoch == partition.leader_epoch
+    assert partition.log.derived.epoch_cache.latest_epoch == partition.leader_epoch
 
 
 def test_what_the_leader_still_has_stays() -> None:

@@ -161,7 +161,7 @@ def test_a_leadership_that_a_full_disk_holds_up_begins_when_there_is_space() -> 
         await measured(cluster, False, (2, 3))
         await cluster.until(lambda: led(cluster, 2))
         assert (await produce(cluster, 2, b"b")).base_offset == 1
-        assert partition(cluster, 2).log.epoch_cache.latest_epoch == 1
+        assert partition(cluster, 2).log.derived.epoch_cache.latest_epoch == 1
 
     simulated(test)
 

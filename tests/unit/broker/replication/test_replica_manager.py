@@ -510,7 +510,7 @@ def test_a_new_leader_reports_no_end_below_that_of_its_predecessor() -> None:
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: led(cluster, 2))
         tp = TopicPartition("t", 0)
-        assert partition(cluster, 2).log.epoch_cache.entries[-1] == (1, 1)
+        assert partition(cluster, 2).log.derived.epoch_cache.entries[-1] == (1, 1)
         assert (await manager(cluster, 2).list_offset(tp, -1, None)).error is ErrorCode.OFFSET_NOT_AVAILABLE
         assert (await fetch(cluster, 2, 0)).records == b""
         cluster.reconnect_all()
@@ -854,7 +854,7 @@ def test_a_new_epoch_is_written_down_also_right_after_nobody_else_could_lead() -
             disk.fail_next("open", 28, path_end="leader-epoch-checkpoint.tmp")
         cluster.fence(BrokerId(1))
         await cluster.until(lambda: led(cluster, 1) and (partition(cluster, 1).leader_epoch or 0) > epoch)
-        assert partition(cluster, 1).log.epoch_cache.latest_epoch == partition(cluster, 1).leader_epoch
+        assert partition(cluster, 1).log.derived.epoch_cache.latest_epoch == partition(cluster, 1).leader_epoch
 
     simulated(test)
 
@@ -900,7 +900,7 @@ def test_with_nobody_else_a_leader_begins_once_its_epoch_is_written_down() -> No
         await cluster.brokers[1].kill()  # type: ignore[index]
         await cluster.until(lambda: cluster.partition("t", 0).leader == 2)
         await cluster.until(lambda: led(cluster, 2) and partition(cluster, 2).failure is None)
-        assert partition(cluster, 2).log.epoch_cache.entries[-1] == (1, 0)
+        assert partition(cluster, 2).log.derived.epoch_cache.entries[-1] == (1, 0)
         assert (await produce(cluster, 2, b"a")).base_offset == 0
 
     simulated(test)

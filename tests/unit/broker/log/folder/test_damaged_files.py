@@ -103,14 +103,21 @@ def served(manager: LogManager) -> list[object]:
     seen: list[object] = [manager.log_dir_id, manager.cluster_id]
     for log in (manager.logs[KEY], manager.logs[COMPACTED_KEY]):
         start, end_offset = log.log_start_offset, log.log_end_offset
-        seen += [start, end_offset, content(log), log.epoch_cache.entries, log.state.cleaned_by, bool(log.damage)]
+        seen += [
+            start,
+            end_offset,
+            content(log),
+            log.derived.epoch_cache.entries,
+            log.state.cleaned_by,
+            bool(log.damage),
+        ]
         seen += [log.aborted_transactions(start, end_offset), log.last_stable_offset(end_offset)]
         seen += [[offset_for_timestamp(log, 2_000 + number) for number in range(10)]]
         seen += [[segment.largest for segment in log.segments]]
         seen += [
             [
-                (each, [replace(batch, timestamp_ms=0) for batch in log.producers.states.get(each).batches])
-                for each in sorted(log.producers.states)
+                (each, [replace(batch, timestamp_ms=0) for batch in log.derived.producers.get(each).batches])
+                for each in sorted(log.derived.producers)
             ]
         ]  # type: ignore[union-attr]
     return seen
@@ -357,7 +364,7 @@ def test_a_missing_segment_is_a_damaged_range(stop: str, name: str, key: TopicId
         assert ranges(log) == [(first, following)]
         assert (log.log_start_offset, log.log_end_offset) == (intact.log_start_offset, intact.log_end_offset)
         assert content(log, following) == content(intact, following)
-        assert log.epoch_cache.entries == intact.epoch_cache.entries
+        assert log.derived.epoch_cache.entries == intact.derived.epoch_cache.entries
         assert not manager.short_logs
         with pytest.raises(LogCorruptError):
             log.read(Offset(first), max_bytes=1, end_offset=log.log_end_offset)
@@ -389,7 +396,7 @@ def test_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> Non
     log = opened(disk).logs[KEY]
     assert ranges(log) == [(found[-1][0], base_of(following))]
     assert (log.damage.aborts_unknown, log.damage.producers_unknown_from) == (None, None)
-    assert len(log.aborted) == len(intact.aborted)
+    assert len(log.derived.aborted) == len(intact.aborted)
 
 
 @pytest.mark.parametrize("stop", STOPS)
@@ -425,7 +432,7 @@ def test_a_log_without_records_keeps_its_epoch() -> None:
     delete_below_start(log)
     assert run_in_line(manager.shutdown(broker_epoch=BrokerEpoch(7)))
     disk.flip_bit("/data/t-0/leader-epoch-checkpoint", 8 * 4 + 2)
-    assert opened(disk).logs[KEY].epoch_cache.entries == ((2, log.log_end_offset),)
+    assert opened(disk).logs[KEY].derived.epoch_cache.entries == ((2, log.log_end_offset),)
 
 
 def twin(disk: FakeFileSystem, path: str) -> bytes:
@@ -699,7 +706,10 @@ def test_an_old_epoch_checkpoint_costs_no_committed_record_after_a_power_failure
     disk.crash()
     disk.overwrite("/data/t-0/leader-epoch-checkpoint", b"0\n1\n0 0\n")
     found = opened(disk).logs[KEY]
-    assert (found.log_end_offset, found.epoch_cache.entries) == (committed, log.epoch_cache.entries[: committed // 3])
+    assert (found.log_end_offset, found.derived.epoch_cache.entries) == (
+        committed,
+        log.derived.epoch_cache.entries[: committed // 3],
+    )
 
 
 @pytest.mark.rules("18")
@@ -737,7 +747,7 @@ def test_a_flipped_bit_in_the_epoch_of_a_batch_is_corrected(stop: str, byte: int
     disk.flip_bit(path, 8 * (number * size + byte))
     manager = opened(disk)
     log = manager.logs[KEY]
-    assert (content(log), log.epoch_cache.entries) == (intact, ((2, 0),))
+    assert (content(log), log.derived.epoch_cache.entries) == (intact, ((2, 0),))
     assert reports_clean(manager) == (number < 9)
 
 

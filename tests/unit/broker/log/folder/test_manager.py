@@ -678,11 +678,11 @@ async def test_producers_expire_at_their_own_interval_between_checkpoints(place:
     manager.start()
     manager.allow_producer_expiry()
     await asyncio.sleep(0)
-    assert list(log.producers.states) == [7]
+    assert list(log.derived.producers) == [7]
 
     def has_expired() -> bool:
         clock.advance(1000)  # one check notices that the producer is idle, and a later one forgets it
-        return not list(log.producers.states)
+        return not list(log.derived.producers)
 
     await _until(has_expired)
     await manager.shutdown(clean=False)

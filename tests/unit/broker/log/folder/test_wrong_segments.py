@@ -214,9 +214,9 @@ def test_an_old_summary_is_not_trusted_because_a_rewritten_segment_has_its_size(
     folder.write("wxyz"[offset:], epoch=2)
     if is_rolled:
         folder.roll()
-    expected = (content(folder.log()), folder.log().epoch_cache.entries, [])
+    expected = (content(folder.log()), folder.log().derived.epoch_cache.entries, [])
     folder.restart(lambda _: {SUMMARY: older}, stop)
-    assert (content(folder.log()), folder.log().epoch_cache.entries, set_aside(folder.disk)) == expected
+    assert (content(folder.log()), folder.log().derived.epoch_cache.entries, set_aside(folder.disk)) == expected
 
 
 @pytest.mark.rules("40")

@@ -161,7 +161,7 @@ def test_truncation_and_every_kind_of_restart_leave_what_the_batches_say(seed: i
     again = reopened(disk, clean=how == "clean", recovery_point=log.recovery_point)
     if how != "power failure":
         assert read_committed(again, 0) == expected
-        assert again.producers.states.encode() == log.producers.states.encode()
+        assert again.derived.producers.encode() == log.derived.producers.encode()
     found = aborted(again, 0, again.log_end_offset)
     for path in [path for path in disk.files if path.endswith((".txnindex", ".snapshot"))]:
         disk.remove(path)

@@ -64,7 +64,7 @@ def repair(log: PartitionLog, peer: PartitionLog) -> None:
     offset = max(damaged.first_offset, log.log_start_offset)
     about = PeerLog(True, False, peer.compaction.cleaned_to, peer.state.cleaned_by)
     piece = checked_piece(
-        content(peer, offset), offset, damaged.end_offset, epochs=log.epoch_cache, peer=about, is_log_start=True
+        content(peer, offset), offset, damaged.end_offset, epochs=log.derived.epoch_cache, peer=about, is_log_start=True
     )
     assert run_in_line(LogRepair(log).apply(damaged, piece, NOW_MS))
     run_in_line(LogRepair(log).rebuild_state())
@@ -72,12 +72,12 @@ def repair(log: PartitionLog, peer: PartitionLog) -> None:
 
 
 def after_a_start(disk: FakeFileSystem, _: PartitionLog) -> ProducerStates:
-    return restarted(disk).producers.states
+    return restarted(disk).derived.producers
 
 
 def after_a_truncation(_: FakeFileSystem, log: PartitionLog) -> ProducerStates:
     log.truncate_to(Offset(END - 1))
-    return log.producers.states
+    return log.derived.producers
 
 
 def for_an_upload(_: FakeFileSystem, log: PartitionLog) -> ProducerStates:
@@ -119,7 +119,7 @@ def test_a_transaction_with_readable_records_stays_open_until_its_marker(commits
     expected = [] if commits else [(OPEN, 8)]
     assert log.last_stable_offset(log.log_end_offset) == END + 1
     assert log.aborted_transactions(Offset(START), Offset(END)) == expected
-    log.aborted.rebuild(0)
+    log.derived.aborted.rebuild(0)
     assert log.aborted_transactions(Offset(START), Offset(END)) == expected
     assert restarted(disk).aborted_transactions(Offset(START), Offset(END)) == expected
 
@@ -134,7 +134,7 @@ def test_a_repair_across_the_log_start_leaves_no_transaction_open() -> None:
     assert log.last_stable_offset(log.log_end_offset) == 8
     end(log, OPEN)
     assert log.last_stable_offset(log.log_end_offset) == END + 1
-    assert not restarted(disk).producers.states.transactions
+    assert not restarted(disk).derived.producers.transactions
 
 
 @pytest.mark.rules("39", "T20")
@@ -143,9 +143,9 @@ def test_damage_above_the_log_start_keeps_the_state_until_its_repair() -> None:
     (disk, log), (_, peer) = filled(), filled()
     wipe(disk, log, 9, 10)
     log = restarted(disk)
-    assert log.damage.lacks_state and log.producers.states.transactions.first_offset == 1
+    assert log.damage.lacks_state and log.derived.producers.transactions.first_offset == 1
     repair(log, peer)
-    assert log.producers.states.encode() == peer.producers.states.encode()
+    assert log.derived.producers.encode() == peer.derived.producers.encode()
 
 
 @pytest.mark.rules("36", "T20")
@@ -156,7 +156,7 @@ def test_the_state_comes_back_if_the_log_start_is_lowered_past_the_damage() -> N
     for each in (log, peer):
         LogRepair(each).lower_start(Offset(0), NOW_MS)
     repair(log, peer)
-    assert log.producers.states.encode() == peer.producers.states.encode()
+    assert log.derived.producers.encode() == peer.derived.producers.encode()
 
 
 @pytest.mark.rules("17")
@@ -164,8 +164,8 @@ def test_a_snapshot_after_the_damage_keeps_the_state() -> None:
     disk, log = filled()
     wipe(disk, log, MARKER, MARKER + 2)
     log.roll(NOW_MS)
-    states = restarted(disk).producers.states
-    assert states.encode() == log.producers.states.encode()
+    states = restarted(disk).derived.producers
+    assert states.encode() == log.derived.producers.encode()
 
 
 def with_gap(between: bytes) -> tuple[FakeFileSystem, PartitionLog]:
@@ -191,7 +191,7 @@ def test_a_gap_below_the_log_start_keeps_the_state(replay: Replay, between: byte
 def test_a_truncation_into_a_gap_below_the_log_start_keeps_the_state() -> None:
     _, log = with_gap(b"")
     log.truncate_to(Offset(START))
-    assert log.log_end_offset == START and log.producers.states.open_transaction(OPEN) == 0
+    assert log.log_end_offset == START and log.derived.producers.open_transaction(OPEN) == 0
 
 
 @pytest.mark.rules("17")
@@ -200,12 +200,12 @@ def test_a_wrong_base_offset_in_a_trusted_front_hides_no_later_batch() -> None:
     log = new_log(disk, config)
     for sequence in range(202):
         if sequence == 200:
-            log.summaries.write_active_if_due(log.producers.states)
+            log.summaries.write_active_if_due(log.derived.producers)
         append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
     disk.flip_bit(log.segments.active.path, 8 * (log.reader.locate(197)[1] + 2))
     started = reopened(disk, config, log_start_offset=0, kept_power=True)
     assert not started.damage, "the start has not read the front"
-    assert started.producers.states.encode() == log.producers.states.encode()
+    assert started.derived.producers.encode() == log.derived.producers.encode()
 
 
 def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,11 +213,11 @@ def test_a_start_checks_the_batches_after_a_trusted_front_only_once(monkeypatch:
     log = new_log(disk, CONFIG)
     for sequence in range(300):
         if sequence == 200:
-            log.summaries.write_active_if_due(log.producers.states)
+            log.summaries.write_active_if_due(log.derived.producers)
         append(log, producer_id=IDEMPOTENT, producer_epoch=0, base_sequence=sequence)
     checksums = Mock(wraps=crc32c)
     monkeypatch.setattr(segment_scan, "crc32c", checksums)
-    assert reopened(disk, CONFIG, kept_power=True).producers.states.encode() == log.producers.states.encode()
+    assert reopened(disk, CONFIG, kept_power=True).derived.producers.encode() == log.derived.producers.encode()
     assert 100 <= checksums.call_count < 110
 
 
@@ -237,8 +237,8 @@ def test_a_rebuild_does_not_trust_a_snapshot_that_lacks_batches_of_a_deleted_seg
     if restarts:
         log = reopened(disk, CONFIG, log_start_offset=start, kept_power=True)
     run_in_line(LogRepair(log).rebuild_state())
-    assert not log.damage and not log.producers.states.transactions
-    assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).producers.states.transactions
+    assert not log.damage and not log.derived.producers.transactions
+    assert not reopened(disk, CONFIG, log_start_offset=start, kept_power=True).derived.producers.transactions
 
 
 @pytest.mark.rules("17", "39")

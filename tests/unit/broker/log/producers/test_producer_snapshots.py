@@ -153,7 +153,7 @@ def test_no_append_fails_for_want_of_a_snapshot() -> None:
         append(log, b"v", producer_id=1, base_sequence=number)
     disk.heal()
     assert len(snapshots(disk)) > 2
-    assert reopened(disk, LARGE, recovery_point=200).producers.states.encode() == log.producers.states.encode()
+    assert reopened(disk, LARGE, recovery_point=200).derived.producers.encode() == log.derived.producers.encode()
 
 
 def test_the_snapshot_of_a_clean_stop_is_on_the_disk_though_another_was_there() -> None:
@@ -184,7 +184,7 @@ def test_producers_are_known_wherever_the_log_is_truncated(
     for _ in range(60):
         for _ in range(random.randrange(8)):
             producer = random.randrange(4)
-            entry = log.producers.states.get(producer)
+            entry = log.derived.producers.get(producer)
             sequence = 0 if entry is None or not entry.batches else entry.batches[-1].last_sequence + 1
             append(log, b"v" * random.randrange(40), producer_id=producer, base_sequence=sequence)
         what = random.randrange(6)
@@ -199,7 +199,7 @@ def test_producers_are_known_wherever_the_log_is_truncated(
             recovery_point = log.recovery_point
             disk.power_failure(random)
             log = reopened(disk, config, recovery_point=recovery_point)
-        assert known(log.producers.states) == known(from_batches(log))
+        assert known(log.derived.producers) == known(from_batches(log))
 
 
 def known(states: ProducerStates) -> dict[int, object]:

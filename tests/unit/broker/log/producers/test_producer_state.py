@@ -179,8 +179,8 @@ def test_a_restart_and_a_follower_forget_the_same_producers(monkeypatch: pytest.
     if not snapshots:
         _remove_snapshots(disk)
     again = reopened(disk, recovery_point=30)
-    assert len(again.producers.states) == 5
-    assert again.producers.states.encode() == follower.producers.states.encode() == log.producers.states.encode()
+    assert len(again.derived.producers) == 5
+    assert again.derived.producers.encode() == follower.derived.producers.encode() == log.derived.producers.encode()
 
 
 def test_a_snapshot_of_too_many_in_another_order_keeps_who_wrote_last(
@@ -378,7 +378,7 @@ def test_without_a_snapshot_what_retention_took_may_have_held_any_producer(snaps
     if not snapshots:
         _remove_snapshots(disk)
     again = reopened(disk, clean=True)
-    assert again.producers.states.forgotten_up_to == (NO_PRODUCER if snapshots else ANY_PRODUCER)
+    assert again.derived.producers.forgotten_up_to == (NO_PRODUCER if snapshots else ANY_PRODUCER)
 
 
 def _remove_snapshots(disk: FakeFileSystem) -> None:

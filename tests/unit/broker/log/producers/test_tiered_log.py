@@ -16,7 +16,7 @@ def test_segments_stay_until_an_intact_snapshot_has_their_producers(is_missing: 
     log = disk.log
     for producer_id in range(3):
         append_keyed(log, (b"k", b"v"), producer_id=producer_id, sequence=0)
-    path = log.snapshots.path(1)
+    path = log.derived.snapshots.path(1)
     if is_missing:
         disk.disk.remove(path)
     else:

@@ -48,8 +48,8 @@ def _check_prefix(log: PartitionLog, intact: bytes) -> None:
     rebuilt = new_log(FakeFileSystem())
     if data:
         rebuilt.append_as_follower(data)
-    assert log.epoch_cache.entries == rebuilt.epoch_cache.entries
-    assert log.producers.states.encode() == rebuilt.producers.states.encode()
+    assert log.derived.epoch_cache.entries == rebuilt.derived.epoch_cache.entries
+    assert log.derived.producers.encode() == rebuilt.derived.producers.encode()
     before = log.log_end_offset
     append(log, b"after", epoch=9)
     assert offsets(content(log))[-1] == (before, before + 1)
@@ -327,9 +327,9 @@ def test_epochs_that_recovery_has_from_the_batches_are_written_down() -> None:
     append(log, b"value", epoch=3)
     disk.files[f"{DIRECTORY}/leader-epoch-checkpoint"].data[:] = b"0\n0\n"  # a power failure has lost the last change
     again = reopened(disk)
-    assert again.epoch_cache.entries == ((3, 0),)
+    assert again.derived.epoch_cache.entries == ((3, 0),)
     again.close()
-    assert reopened(disk, clean=True, recovery_point=1).epoch_cache.entries == ((3, 0),)
+    assert reopened(disk, clean=True, recovery_point=1).derived.epoch_cache.entries == ((3, 0),)
 
 
 @pytest.mark.rules("12")
@@ -341,11 +341,11 @@ def test_a_log_of_which_all_was_deleted_still_knows_its_last_epoch(clean: bool) 
     _fill(log)
     end = log.log_end_offset
     log.advance_log_start_to(end)
-    assert log.epoch_cache.entries == ((2, end),)
+    assert log.derived.epoch_cache.entries == ((2, end),)
     log.close()
     for _ in range(2):
         again = reopened(disk, clean=clean, recovery_point=end, log_start_offset=end)
-        assert again.epoch_cache.entries == ((2, end),)
+        assert again.derived.epoch_cache.entries == ((2, end),)
         assert again.shortening is None
 
 
@@ -354,7 +354,7 @@ def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:
     disk = FakeFileSystem()
     log = new_log(disk, LogConfig())
     _fill(log)
-    end, epochs = log.log_end_offset, log.epoch_cache.entries
+    end, epochs = log.log_end_offset, log.derived.epoch_cache.entries
     before = log.state.stored
     for start in (epochs[1].start_offset + 1, end):
         log.advance_log_start_to(Offset(start))
@@ -362,7 +362,7 @@ def test_a_log_start_that_goes_back_takes_the_epochs_along() -> None:
         for _ in range(2):
             again = reopened(disk, LogConfig())
             assert (again.log_start_offset, again.log_end_offset) == (0, end)
-            assert again.epoch_cache.entries == epochs
+            assert again.derived.epoch_cache.entries == epochs
 
 
 @pytest.mark.parametrize("suffix", [".index", ".timeindex"])
@@ -457,10 +457,10 @@ def test_a_torn_epoch_checkpoint_is_rebuilt_from_the_batches(clean: bool) -> Non
     for size in range(len(text)):
         disk.files[path].data = bytearray(text[:size])
         again = reopened(disk, clean=clean, recovery_point=log.log_end_offset)
-        assert again.epoch_cache.entries == log.epoch_cache.entries
+        assert again.derived.epoch_cache.entries == log.derived.epoch_cache.entries
         assert bytes(disk.files[path].data) == text
     del disk.files[path]
-    assert reopened(disk, clean=clean).epoch_cache.entries == log.epoch_cache.entries
+    assert reopened(disk, clean=clean).derived.epoch_cache.entries == log.derived.epoch_cache.entries
 
 
 def test_a_torn_snapshot_is_rebuilt_from_the_batches() -> None:
@@ -468,11 +468,11 @@ def test_a_torn_snapshot_is_rebuilt_from_the_batches() -> None:
     log = new_log(disk)
     _fill(log)
     log.close()
-    states = log.producers.states.encode()
+    states = log.derived.producers.encode()
     for path in [path for path in disk.files if path.endswith(".snapshot")]:
         del disk.files[path].data[-3:]
     again = reopened(disk, clean=True, recovery_point=log.log_end_offset)
-    assert again.producers.states.encode() == states
+    assert again.derived.producers.encode() == states
 
 
 def test_an_epoch_without_batches_is_forgotten_with_the_process() -> None:
@@ -480,7 +480,7 @@ def test_an_epoch_without_batches_is_forgotten_with_the_process() -> None:
     log = new_log(disk)
     append(log, epoch=2)
     log.assign_epoch(LeaderEpoch(5), log.log_end_offset)
-    assert reopened(disk).epoch_cache.entries == ((2, 0),)
+    assert reopened(disk).derived.epoch_cache.entries == ((2, 0),)
 
 
 def _with_a_last_epoch_without_batches() -> FakeFileSystem:
@@ -496,7 +496,7 @@ def test_a_clean_start_forgets_such_an_epoch_without_waiting_for_the_disk() -> N
     disk = _with_a_last_epoch_without_batches()
     disk.fail_next("sync")
     for _ in range(2):
-        assert reopened(disk, clean=True, recovery_point=1).epoch_cache.entries == ((2, 0),)
+        assert reopened(disk, clean=True, recovery_point=1).derived.epoch_cache.entries == ((2, 0),)
 
 
 @pytest.mark.rules("14")
@@ -506,7 +506,7 @@ def test_the_next_append_removes_that_epoch_from_the_checkpoint(epoch: int) -> N
     log = reopened(disk, clean=True, recovery_point=1)
     append(log, epoch=epoch)
     again = reopened(disk, recovery_point=1)
-    assert (again.log_end_offset, again.epoch_cache.entries) == (2, log.epoch_cache.entries)
+    assert (again.log_end_offset, again.derived.epoch_cache.entries) == (2, log.derived.epoch_cache.entries)
 
 
 def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector() -> None:
@@ -518,7 +518,7 @@ def test_a_new_epoch_needs_no_new_file_while_the_checkpoint_fits_into_a_sector()
         append(log, epoch=epoch)
         assert (disk.files[path] is before) == (len(disk.files[path].data) <= 512)
     assert disk.files[path] is not before
-    assert reopened(disk).epoch_cache.entries == log.epoch_cache.entries
+    assert reopened(disk).derived.epoch_cache.entries == log.derived.epoch_cache.entries
 
 
 @pytest.mark.rules("18")
@@ -602,4 +602,4 @@ def test_the_log_start_is_kept() -> None:
     log.close()
     again = reopened(disk, clean=True, recovery_point=log.log_end_offset, log_start_offset=5)
     assert again.log_start_offset == 5
-    assert again.epoch_cache.entries == log.epoch_cache.entries
+    assert again.derived.epoch_cache.entries == log.derived.epoch_cache.entries

@@ -56,7 +56,7 @@ def fill(log: PartitionLog, count: int, epoch: int = 0, timestamp: int = 1_000) 
 def summarized(disk: FakeFileSystem, tail_batches: int = 25) -> PartitionLog:
     log = new_log(disk, CONFIG)
     fill(log, FRONT_BATCHES)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     assert SUMMARY in disk.files
     fill(log, tail_batches, epoch=1, timestamp=900)
     return log
@@ -66,9 +66,9 @@ def described(log: PartitionLog) -> list[Any]:
     """Returns everything that is derived from the batches."""
     return [
         content(log),
-        log.epoch_cache.entries,
-        log.producers.states.encode(),
-        log.aborted.markers(Offset(0), log.log_end_offset),
+        log.derived.epoch_cache.entries,
+        log.derived.producers.encode(),
+        log.derived.aborted.markers(Offset(0), log.log_end_offset),
         [bytes(segment.offset_index.loaded) for segment in log.segments],
         [segment.largest for segment in log.segments],
         [offset_for_timestamp(log, timestamp) for timestamp in range(890, 1_060, 9)],
@@ -100,7 +100,7 @@ def test_more_aborted_transactions_than_one_group_of_the_index_holds() -> None:
         write(log, 1, b"aborted", sequence=number)
         end(log, 1, commits=False)
         if number in (255, 511):
-            log.summaries.write_active_if_due(log.producers.states)
+            log.summaries.write_active_if_due(log.derived.producers)
     expected = described(log)
     log = killed(disk)
     assert not disk.was_front_read
@@ -133,7 +133,7 @@ def test_a_truncated_segment_gets_a_new_summary_without_further_appends() -> Non
     log = summarized(disk)
     log.truncate_to(Offset(FRONT_BATCHES - 5))
     assert SUMMARY not in disk.files
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     expected = described(log)
     log = killed(disk)
     assert not disk.was_front_read
@@ -146,7 +146,7 @@ def test_summaries_leave_one_snapshot_behind() -> None:
     for _ in range(4):
         for _ in range(FRONT_BATCHES):
             append(log)
-        log.summaries.write_active_if_due(log.producers.states)
+        log.summaries.write_active_if_due(log.derived.producers)
     assert [path for path in disk.files if path.endswith(".snapshot")] == [f"{DIRECTORY}/{600:020}.snapshot"]
 
 
@@ -168,7 +168,7 @@ def test_a_power_failure_leaves_a_prefix_whatever_became_of_the_small_files(seed
     log = new_log(disk, CONFIG)
     fill(log, FRONT_BATCHES)
     log.unsynced.flush_now(log.log_end_offset)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     fill(log, 25)
     written = content(log)
     disk.power_failure(Random(seed))
@@ -196,15 +196,15 @@ def test_a_summary_from_before_a_truncation_is_not_trusted() -> None:
     log = new_log(disk, CONFIG)
     for _ in range(FRONT_BATCHES):
         append(log)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     old = deepcopy({path: file for path, file in disk.files.items() if path.endswith((".summary", "index", "shot"))})
     log.truncate_to(Offset(100))
     for _ in range(60):
         append(log, epoch=1)
-    expected = content(log), log.epoch_cache.entries
+    expected = content(log), log.derived.epoch_cache.entries
     disk.files.update(old)
     log = killed(disk)
-    assert (content(log), log.epoch_cache.entries) == expected
+    assert (content(log), log.derived.epoch_cache.entries) == expected
 
 
 def test_an_earlier_summary_of_the_same_batches_is_good_enough() -> None:
@@ -212,7 +212,7 @@ def test_an_earlier_summary_of_the_same_batches_is_good_enough() -> None:
     log = summarized(disk)
     old = deepcopy({path: file for path, file in disk.files.items() if path.endswith((".summary", ".snapshot"))})
     fill(log, 2 * FRONT_BATCHES, epoch=1)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     expected = described(log)
     disk.files.update(old)
     log = killed(disk)
@@ -265,7 +265,7 @@ def test_a_kill_at_any_step_of_a_summary_changes_nothing() -> None:
         disk.changes_until_kill = steps
         is_done = False
         with suppress(Killed):
-            log.summaries.write_active_if_due(log.producers.states)
+            log.summaries.write_active_if_due(log.derived.producers)
             is_done = True
         assert described(killed(disk)) == expected
         if is_done:
@@ -280,7 +280,7 @@ def test_a_summary_that_cannot_be_written_costs_only_time(suffix: str, error: in
     log = summarized(disk, 0)
     fill(log, FRONT_BATCHES, timestamp=2_000)
     disk.fail_next("pwrite", error, path_end=suffix)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     fill(log, 5)
     expected = described(log)
     assert log.failure is None
@@ -297,7 +297,7 @@ def test_a_start_that_finds_no_producer_still_keeps_later_truncations_short() ->
     snapshots = sorted(int(path[-29:-9]) for path in disk.files if path.endswith(".snapshot"))
     assert [round(offset, -1) for offset in snapshots] == [200, 300, 400]
     log.truncate_to(Offset(350))
-    assert log.producers.states.encode() == new_log(FakeFileSystem()).producers.states.encode()
+    assert log.derived.producers.encode() == new_log(FakeFileSystem()).derived.producers.encode()
 
 
 @pytest.mark.parametrize("position", [0, 1, 7, 39])
@@ -327,11 +327,11 @@ def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
             append(log, epoch=epoch)
         if epoch == 0:
             log.roll(0)
-    kept = log.epoch_cache.between(start, log.log_end_offset)
+    kept = log.derived.epoch_cache.between(start, log.log_end_offset)
     before = log.state.stored
     log.advance_log_start_to(Offset(deleted_below))
     log.state.write(before)  # as after a power failure before the sync, or with an earlier build
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     if is_rolled:
         log.roll(0)
     append(log, epoch=3)
@@ -346,7 +346,7 @@ def test_records_whose_deletion_was_lost_come_back_with_their_epochs(
     recovery_point = 0 if stop == "kill" else end_offset
     for _ in range(2):
         log = reopened(disk, CONFIG, kept_power=stop == "kill", recovery_point=recovery_point, log_start_offset=start)
-        assert log.epoch_cache.entries == (*kept, (3, end_offset - 1))
+        assert log.derived.epoch_cache.entries == (*kept, (3, end_offset - 1))
         assert content(log).endswith(written)
         assert (log.log_start_offset, log.shortening) == (start, None)
         disk.crash()

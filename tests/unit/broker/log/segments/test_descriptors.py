@@ -256,4 +256,4 @@ def test_the_epoch_of_a_leader_is_not_taken_for_written_down_where_it_is_not(
     disk.descriptors = disk.open_count
     with pytest.raises(DescriptorsExhaustedError):
         log.assign_epoch(LeaderEpoch(3), log.log_end_offset)
-    assert log.epoch_cache.latest_epoch == 0
+    assert log.derived.epoch_cache.latest_epoch == 0

@@ -38,7 +38,7 @@ def disk() -> CountingDisk:
 def log(disk: CountingDisk) -> PartitionLog:
     log = new_log(disk, CONFIG)
     fill(log, BATCHES)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     return log
 
 
@@ -74,7 +74,7 @@ def test_memory_does_not_grow_with_the_active_segment(disk: CountingDisk, log: P
     for _ in range(3):
         assert held_bytes(log) < FEW_BYTES
         fill(log, 200)
-        log.summaries.write_active_if_due(log.producers.states)
+        log.summaries.write_active_if_due(log.derived.producers)
     assert not disk.index_reads
     assert_complete_after_restart(log, disk)
 
@@ -139,7 +139,7 @@ def test_entries_that_are_only_in_the_file_count_towards_a_full_index(disk: Coun
     log = new_log(disk, LogConfig(index_interval_bytes=1, segment_index_bytes=12 * 500))
     for _ in range(3):
         fill(log, 200)
-        log.summaries.write_active_if_due(log.producers.states)
+        log.summaries.write_active_if_due(log.derived.producers)
     assert log.segments.active.base_offset == 500
 
 
@@ -155,7 +155,7 @@ def test_a_damaged_file_is_rebuilt_when_its_entries_are_needed(
     else:
         disk.files[path].data[27] ^= 1
     fill(log, 200)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     for offset in range(6):
         look_up(log, offset)
     assert_complete_after_restart(log, disk)
@@ -167,7 +167,7 @@ def test_a_damaged_file_is_rebuilt_when_its_entries_are_needed(
 def test_a_failed_write_loses_no_entry(disk: CountingDisk, log: PartitionLog, error: int, suffix: str) -> None:
     fill(log, 200)
     disk.fail_next("pwrite", error, path_end=suffix)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     segment = log.segments.active
     assert segment.offset_index.lookup(3)[0] == segment.time_index.lookup(4) == 3
     assert_complete_after_restart(log, disk)
@@ -178,7 +178,7 @@ def test_a_log_with_damaged_records_frees_its_entries_too(disk: CountingDisk, lo
     log.damage.examine(0)
     assert log.damage
     fill(log, 200)
-    log.summaries.write_active_if_due(log.producers.states)
+    log.summaries.write_active_if_due(log.derived.producers)
     assert held_bytes(log) < FEW_BYTES
 
 

@@ -65,7 +65,7 @@ def _repair(log: PartitionLog, peer: PartitionLog, max_bytes: int = 1 << 20) -> 
         about = PeerLog(True, peer.state.has_gaps, peer.compaction.cleaned_to, peer.state.cleaned_by)
         is_start = offset == log.log_start_offset
         piece = checked_piece(
-            records, offset, damaged.end_offset, epochs=log.epoch_cache, peer=about, is_log_start=is_start
+            records, offset, damaged.end_offset, epochs=log.derived.epoch_cache, peer=about, is_log_start=is_start
         )
         assert run_in_line(LogRepair(log).apply(damaged, piece, NOW_MS)) and damaged not in log.damage.ranges
         size += len(piece.records)
@@ -474,7 +474,7 @@ def test_damage_at_the_start_of_a_gap_is_repaired_without_filling_the_gap(way: s
     (offset_range,) = _scrub(log)
 
     if way == "given up":
-        piece = empty_piece(*offset_range, log.epoch_cache, has_gaps=True)
+        piece = empty_piece(*offset_range, log.derived.epoch_cache, has_gaps=True)
         assert run_in_line(LogRepair(log).apply(log.damage.ranges[0], piece, NOW_MS))
     else:
         _repair(log, peer, 0 if way == "by batch" else 1 << 20)

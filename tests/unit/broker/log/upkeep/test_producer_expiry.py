@@ -56,7 +56,7 @@ class Broker:
 
     @property
     def producers(self) -> list[int]:
-        return list(self.log.producers.states)
+        return list(self.log.derived.producers)
 
     def produce(self, producer_id: int, sequence: int = 0) -> None:
         append(self.log, producer_id=producer_id, producer_epoch=0, base_sequence=sequence)
@@ -109,7 +109,7 @@ def test_expired_producers_do_not_come_back(broker: Broker, clean: bool) -> None
     broker.produce(2)
     broker.check(after_ms=EXPIRATION_MS)
     broker.restart(clean=clean)
-    assert (broker.producers, broker.log.producers.states.forgotten_up_to) == ([2], 1)
+    assert (broker.producers, broker.log.derived.producers.forgotten_up_to) == ([2], 1)
 
 
 @EVERY_STOP
@@ -131,7 +131,7 @@ def test_an_open_transaction_outlasts_any_stored_idle_time(broker: Broker, clean
         broker.check()
         broker.check(after_ms=EXPIRATION_MS)
         broker.restart(clean=clean)
-    assert (broker.producers, broker.log.producers.states.transactions.first_offset) == ([2], 1)
+    assert (broker.producers, broker.log.derived.producers.transactions.first_offset) == ([2], 1)
     end(broker.log, 2)
     broker.check()
     broker.check(after_ms=EXPIRATION_MS - 1)
@@ -202,17 +202,17 @@ def test_checks_leave_few_snapshots_and_spare_that_of_the_summary(broker: Broker
     for count in range(1, 3 * _WITHIN_MAX):
         append(broker.log)
         if count == _WITHIN_MAX:
-            broker.log.summaries.write_active(broker.log.producers.states)
+            broker.log.summaries.write_active(broker.log.derived.producers)
         broker.check(after_ms=1)
     summary = broker.log.segments.active.summary
-    assert summary is not None and broker.log.snapshots.verify(summary.end_offset)
+    assert summary is not None and broker.log.derived.snapshots.verify(summary.end_offset)
     assert len([path for path in broker.disk.files if path.endswith(".snapshot")]) == _WITHIN_MAX
 
 
 def test_the_idle_times_follow_the_snapshot_in_entries_that_older_releases_skip(broker: Broker) -> None:
     broker.check(after_ms=1)
-    plain = broker.log.producers.states.encode()
-    stored = bytes(broker.disk.files[broker.log.snapshots.path(1)].data)
+    plain = broker.log.derived.producers.encode()
+    stored = bytes(broker.disk.files[broker.log.derived.snapshots.path(1)].data)
     assert (stored[:2], stored[6 : len(plain)]) == (plain[:2], plain[6:])  # all but the CRC
     assert list(struct.iter_unpack(">qb", stored[len(plain) :])) == [(1, -2), (0, -3), (1, -4)]
 

@@ -135,7 +135,7 @@ def test_a_snapshot_has_the_changes_made_while_it_was_drafted(monkeypatch: pytes
     monkeypatch.setattr(producer_entry, "CHUNK_PRODUCERS", 3)
     random = Random(seed)
     log = new_log(FakeFileSystem(), LogConfig())
-    states = log.producers.states
+    states = log.derived.producers
 
     def change(producer_id: int) -> None:
         entry = states.get(producer_id)

@@ -216,7 +216,7 @@ def test_segments_in_a_row_are_repaired_although_no_file_has_their_epochs(first:
                 await world.brokers[BrokerId(1)].kill()
                 await world.until(lambda: replicas[3].leader is not None)
             assert await replicas.produce(3 if number else 1) is ErrorCode.NONE
-        epochs = replicas[2].log.epoch_cache.entries
+        epochs = replicas[2].log.derived.epoch_cache.entries
         zeroed = tuple(segment.path.removesuffix(".log") for segment in replicas[2].log.segments)[first:-1]
         await broker.kill()
         for path, data in broker.disk.contents().items():
@@ -225,6 +225,6 @@ def test_segments_in_a_row_are_repaired_although_no_file_has_their_epochs(first:
         await broker.start()
         await world.until(lambda: records_of(replicas, 2) == records_of(replicas, 3))
         await world.until(lambda: not replicas.problems(2))
-        assert replicas[2].log.epoch_cache.entries == epochs
+        assert replicas[2].log.derived.epoch_cache.entries == epochs
 
     simulated(test, (1, 3, 2))

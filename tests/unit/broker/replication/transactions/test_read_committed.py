@@ -73,7 +73,7 @@ def test_a_replica_that_nobody_reads_drops_a_transaction_whose_marker_is_committ
         await cluster.send(1, 0, producer=7)
         await cluster.mark(1, producer=7, commits=False)
         await cluster.until(lambda: cluster.replica(number).high_watermark == 2)
-        assert not cluster.replica(number).log.producers.states.transactions.any
+        assert not cluster.replica(number).log.derived.producers.transactions.any
 
     simulated(test)
 

@@ -103,7 +103,7 @@ def test_an_aborted_record_without_room_keeps_the_index_that_hides_it() -> None:
     disk.end_transaction(is_commit=False)
     disk.leave(RESERVE - 1)
     disk.round()
-    assert [marker.first_offset for marker in disk.log.aborted.markers(0, 14)] == [12]
+    assert [marker.first_offset for marker in disk.log.derived.aborted.markers(0, 14)] == [12]
 
 
 def test_a_few_tombstones_free_the_disk_each_time_that_it_is_full() -> None:

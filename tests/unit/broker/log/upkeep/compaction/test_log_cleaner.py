@@ -345,8 +345,8 @@ def test_producers_that_are_forgotten_leave_no_batch() -> None:
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
     assert shape(disk.log)[0] == (0, 1, 0)
-    expire(disk.log.producers.states, 1, 0)
-    expire(disk.log.producers.states, 2, 0)
+    expire(disk.log.derived.producers, 1, 0)
+    expire(disk.log.derived.producers, 2, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
@@ -358,15 +358,15 @@ def test_a_cleaned_log_that_is_read_again_may_lack_any_producer() -> None:
     disk = CleanedDisk()
     append_keyed(disk.log, (b"key", b"value"), producer_id=5, sequence=0)
     for now in (1, 2):
-        expire(disk.log.producers.states, now, 0)
+        expire(disk.log.derived.producers, now, 0)
     for _ in range(20):
         append_keyed(disk.log, (b"key", b"later" * 10))
     assert disk.clean()
     assert shape(disk.log)[0][0] > 0
-    assert disk.log.producers.states.forgotten_up_to == 5
-    disk.log.snapshots.remove_all()
+    assert disk.log.derived.producers.forgotten_up_to == 5
+    disk.log.derived.snapshots.remove_all()
     disk.log.truncate_to(Offset(disk.log.log_end_offset - 1))
-    assert disk.log.producers.states.forgotten_up_to == ANY_PRODUCER
+    assert disk.log.derived.producers.forgotten_up_to == ANY_PRODUCER
 
 
 # -- what is cleaned, and what is not

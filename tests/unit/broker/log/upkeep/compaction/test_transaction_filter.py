@@ -140,7 +140,7 @@ def test_a_marker_goes_after_its_last_batch_and_the_delete_horizon(commits: bool
     with pytest.raises(InvalidProducerEpochError):
         write(log, 7, 0, (b"key", b"late"))
     for now in (0, 1):
-        expire(log.producers.states, now, 0)
+        expire(log.derived.producers, now, 0)
     fill_up(log)
     assert disk.clean()
     assert markers(log) == [1]
