@@ -15,7 +15,6 @@ from ..bucket.downloading import Downloading
 from ..bucket.objects import Name
 from ..bucket.store import BucketError, Listed, Store
 from ..log.segments.segment_age import SegmentAge
-from ..log.views.layout import active_base_offset
 from ..replication.partition import Partition
 from ..replication.replica_manager import ReplicaManager
 from ..tiering.rules import ages_of
@@ -124,7 +123,7 @@ class BucketCommands:
             if partition is None or not partition.in_isr or partition.log.log_start_offset >= end:
                 continue
             reason = "it has not dropped the records"
-            if active_base_offset(partition.log) < end:
+            if partition.log.active_base_offset < end:
                 partition.log.roll(self._tiering.clock.wall_ms())
             if partition.leader is not None:
                 reason = self.upload(partition, end) or reason

@@ -7,19 +7,21 @@ it; `replication/` decides who may append what. All calls come from one thread. 
     log_start_offset <= recovery_point <= log_end_offset, except that a truncation or a new log start may pass the
     recovery point
 
-Only `broker/log` uses the log's parts. Other code has its methods, and the functions in `views/`.
+Only `broker/log` uses the log's parts. Other code has its methods, and the longer reads in `views/`.
 """
 
+from contextlib import suppress
 from typing import Final, override
 
 from ...proto.errors import CorruptRecordError, KafkaStorageError, OffsetOutOfRangeError, RecordListTooLargeError
-from ...proto.identifiers import LeaderEpoch, Offset, TopicId
+from ...proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId
 from ...proto.records.batch import CONTROL_FLAG, Buffer, RecordBatchHeader, parse_header
 from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from .checkpoints.checkpointed_log import CheckpointedLog
 from .checkpoints.log_checkpoint import LogCheckpoint
 from .directory_parts import DirectoryParts
 from .errors import CorruptFileError
+from .formats.epoch_cache import EpochEntry
 from .integrity.damage import LogDamage
 from .integrity.lost_files import LostFiles
 from .integrity.summaries import Summaries
@@ -27,9 +29,15 @@ from .log_config import LogConfig
 from .log_parts import AppendedBatch as AppendedBatch  # re-exported for callers that append
 from .log_parts import LogParts
 from .producers.open_transactions import AbortedTransaction
+from .producers.producer_entry import ProducerEntry
 from .reading.deferred_reads import DeferredReads
 from .reading.log_reader import LogReader
 from .segments.batch_run import lacks_records
+from .segments.batch_time import FindFirst, first_record_at
+from .segments.segment_age import SegmentAge
+from .segments.segment_scan import DamagedRange
+from .segments.segment_search import locate
+from .storage.compaction_marks import CompactionMarks
 from .storage.compaction_progress import CompactionProgress
 from .storage.disk_gauge import DiskGauge
 from .storage.log_offsets import LogOffsets
@@ -167,6 +175,53 @@ class PartitionLog:
     @property
     def segment_count(self) -> int:
         return len(self.segments)
+
+    # -- segments
+
+    @property
+    def has_batches(self) -> bool:
+        """True if any segment has a batch, even one below the log start."""
+        return not self.segments.is_empty
+
+    @property
+    def first_stored_offset(self) -> Offset:
+        """Where the first segment begins, which may be below the log start."""
+        return self.segments.base_offset
+
+    @property
+    def active_base_offset(self) -> int:
+        """Where the segment begins that takes the appends."""
+        return self.segments.active.base_offset
+
+    def segment_end(self, offset: int) -> int | None:
+        """Returns where the segment with this offset ends, or None if that is the active one."""
+        segment = self.segments.containing(offset)
+        return None if segment is self.segments.active else self.segments.end_of(segment)
+
+    def segment_sizes(self, offset: int) -> list[int]:
+        """Returns the sizes of the segment with this offset, and of all later ones."""
+        return [segment.size for segment in self.segments.from_offset(offset)]
+
+    def newest_timestamp_near(self, offset: int) -> int:
+        """Returns the largest timestamp in the segment with this offset; -1 if it has none."""
+        return self.segments.containing(offset).largest[0]
+
+    def segment_ages(self, offset: int = 0) -> list[SegmentAge]:
+        """Describes the segment with this offset, and all later ones, as retention sees them."""
+        segments = self.segments.from_offset(offset)
+        ends = self.segments.ends(self.log_end_offset)[-len(segments) :]
+        pairs = zip(segments, ends, strict=True)
+        return [SegmentAge(end, segment.size, segment.largest[0], segment.modified_ms) for segment, end in pairs]
+
+    def estimated_bytes_from(self, offset: int) -> int:
+        """Returns the size of the batch with this offset and of all later ones. On failure, its segment counts."""
+        segments = self.segments.from_offset(offset)
+        size_bytes = sum(segment.size for segment in segments)
+        if offset >= self.segments.base_offset:
+            with suppress(CorruptFileError, OSError):
+                located = locate(segments[0], offset, self.has_gaps)
+                size_bytes -= segments[0].size if located is None else located[0]
+        return size_bytes
 
     # -- append
 
@@ -332,7 +387,65 @@ class PartitionLog:
                 raise self.lost_files.error("cannot begin a new segment", error) from error
             self.sync()
 
-    # -- transactions
+    # -- producers and their transactions (rule 17)
+
+    def producer_entry(self, producer_id: int) -> ProducerEntry | None:
+        """Returns the state of a producer, or None if the log does not know it."""
+        return self.derived.producers.get(producer_id)
+
+    def producer_entries(self) -> list[tuple[int, ProducerEntry]]:
+        """Returns all producers that the log knows, with their ids."""
+        states = self.derived.producers
+        return [(producer_id, entry) for producer_id in states if (entry := states.get(producer_id)) is not None]
+
+    @property
+    def producer_count(self) -> int:
+        """How many producers the log knows."""
+        return len(self.derived.producers)
+
+    def is_retry(self, header: RecordBatchHeader, is_first_leader: bool, transaction_version: int = 1) -> bool:
+        """Checks the epoch and the sequence number of a batch, and returns True if the log has it already.
+
+        :raises KafkaError: see `ProducerStates.check`.
+        """
+        return self.derived.producers.check(header, is_first_leader, transaction_version) is not None
+
+    def check_own_state(self, header: RecordBatchHeader) -> None:
+        """Checks the epoch of a batch that a coordinator writes for a producer."""
+        self.derived.producers.check_own_state(header)
+
+    def take_any_sequence(self, producer_id: int) -> None:
+        """Lets the next batch of an unknown producer have any sequence number."""
+        self.derived.producers.take_any_sequence_of(producer_id)
+
+    def forget_producer(self, producer_id: int) -> None:
+        """Forgets a producer, as if it had expired."""
+        self.derived.producers.forget(producer_id)
+
+    def open_transaction(self, producer_id: ProducerId) -> ProducerEpoch | None:
+        """Returns the epoch of the transaction that this producer has open here; None if there is none."""
+        return self.derived.producers.open_transaction(producer_id)
+
+    @property
+    def first_open_offset(self) -> int | None:
+        """Where the oldest open transaction begins, or None if there is none."""
+        return self.derived.producers.transactions.first_offset
+
+    @property
+    def open_transaction_count(self) -> int:
+        """How many transactions are open."""
+        return len(self.derived.producers.transactions)
+
+    def forget_stable_transactions(self, high_watermark: Offset) -> None:
+        """Forgets the transactions whose markers are committed. Call this when the high watermark has advanced."""
+        transactions = self.derived.producers.transactions
+        if transactions.any:
+            transactions.drop_stable(high_watermark)
+
+    @property
+    def has_aborted_transactions(self) -> bool:
+        """True if the log has records of any aborted transaction."""
+        return bool(self.derived.aborted)
 
     def last_stable_offset(self, high_watermark: Offset) -> Offset:
         """Returns the end of what a consumer with isolation.level=read_committed may read."""
@@ -361,6 +474,16 @@ class PartitionLog:
             raise self.lost_files.error("cannot store the state of the producers", error) from error
 
     # -- leader epochs
+
+    @property
+    def epoch_entries(self) -> tuple[EpochEntry, ...]:
+        """Where each leader epoch begins."""
+        return self.derived.epoch_cache.entries
+
+    @property
+    def earliest_epoch(self) -> LeaderEpoch | None:
+        """The oldest leader epoch that the log knows."""
+        return self.derived.epoch_cache.earliest_epoch
 
     @property
     def latest_epoch(self) -> LeaderEpoch | None:
@@ -433,7 +556,165 @@ class PartitionLog:
         except OSError as error:
             raise self.lost_files.error(f"read at offset {offset} failed", error) from error
 
-    # -- truncate, and move the log start
+    def offset_for_timestamp(
+        self, timestamp_ms: int, find_first: FindFirst = first_record_at, start: int = 0
+    ) -> tuple[int, Offset] | None:
+        """Returns (timestamp, offset) of the first record from `start` on that is not before `timestamp_ms`, or None.
+
+        :raises LogCorruptError, KafkaStorageError: as `view`.
+        """
+        try:
+            return self.reader.offset_for_timestamp(
+                timestamp_ms, max(Offset(start), self.start.offset), self.offsets.end, find_first
+            )
+        except OSError as error:
+            raise self.lost_files.error("look-up by timestamp failed", error) from error
+
+    def max_timestamp(self, find_first: FindFirst = first_record_at, start: int = 0) -> tuple[int, Offset] | None:
+        """Returns (timestamp, offset) of the newest record from `start` on, or None if none has one (KIP-734).
+
+        :raises LogCorruptError, KafkaStorageError: as `view`.
+        """
+        try:
+            return self.reader.newest_record(max(Offset(start), self.start.offset), self.offsets.end, find_first)
+        except OSError as error:
+            raise self.lost_files.error("look-up by timestamp failed", error) from error
+
+    # -- damage (rule 39), and doubts whether this is the log that its folder should hold (rule 40)
+
+    @property
+    def is_damaged(self) -> bool:
+        """True if a repair has anything to do."""
+        return bool(self.damage)
+
+    @property
+    def may_be_damaged(self) -> bool:
+        """False if the log has no damage, not even below its start. This is cheaper than `is_damaged`."""
+        return self.damage.any
+
+    @property
+    def damaged_ranges(self) -> tuple[DamagedRange, ...]:
+        """The ranges that reach past the log start, in order."""
+        return self.damage.ranges
+
+    @property
+    def unrepairable_ranges(self) -> frozenset[DamagedRange]:
+        """The ranges that every other replica has said it lacks."""
+        return self.damage.unrepairable
+
+    def damage_at(self, offset: int) -> DamagedRange | None:
+        """Returns the range that holds `offset`."""
+        return self.damage.at(offset)
+
+    @property
+    def repairable_from(self) -> int:
+        """The first offset that waits for a repair; a very large one if there is none."""
+        return self.damage.repairable_from()
+
+    @property
+    def lacks_producer_state(self) -> bool:
+        """True if a repair must rebuild the state of the producers, or the aborted transactions."""
+        return self.damage.lacks_state
+
+    def check_outcomes(self, records: Buffer) -> None:
+        """Checks that these records of the log can be served to a read_committed consumer.
+
+        :raises LogCorruptError: it is unknown whether a transaction in `records` was aborted.
+        """
+        if self.damage.any:
+            self.damage.check_outcomes(records)
+
+    @property
+    def is_offline(self) -> bool:
+        """True if the log's directory has failed (rule 46)."""
+        return self.storage.is_offline
+
+    @property
+    def is_in_doubt(self) -> bool:
+        """True if this log may lead only if no other can, and must be compared with its leader's as a follower."""
+        return self.state.is_in_doubt
+
+    @property
+    def has_stale_segments(self) -> bool:
+        """True if the reason for the doubt is that old files were copied over the log."""
+        return self.state.has_stale_segments
+
+    def clear_doubt(self) -> None:
+        """Clears the doubt about a log that was elected, or found to match its leader's."""
+        self.state.clear_doubt()
+
+    @property
+    def missing_up_to(self) -> Offset:
+        """The end of the committed records that the start has found the log to lack, or 0."""
+        return self.checkpointed.missing_up_to
+
+    def stop_missing_records(self) -> None:
+        """Notes that those records are back, or are lost for good."""
+        self.checkpointed.records_missing(Offset(0), None)
+
+    # -- compaction (rule 41)
+
+    @property
+    def compaction_marks(self) -> CompactionMarks:
+        """What compaction has done to the log so far."""
+        state = self.state
+        cleaned_to = self.compaction.cleaned_to
+        copied = 0 if state.has_stale_segments else min(state.copied_clean_below, state.cleaned_by)
+        return CompactionMarks(
+            cleaned_to,
+            state.cleaned_by,
+            state.cleaned_by_epoch,
+            state.removed_below,
+            state.copied_clean_below,
+            max(cleaned_to, copied, self.log_start_offset),
+            self.compaction.uncleanable is not None,
+        )
+
+    @property
+    def compacted_end(self) -> tuple[Offset, int]:
+        """The `cleaned_by` for a copy of this log, with its leader epoch. An unclean election may have lowered it."""
+        offset = min(self.compaction_marks.compacted_below, self.log_end_offset)
+        return offset, self.epoch_for_offset(offset - 1) or 0
+
+    def take_removal_marks(self, removed_below: int, copied_clean_below: int) -> None:
+        """Writes the marks that a leader has sent. The next append waits until they are on the disk.
+
+        :raises KafkaStorageError: the disk failed.
+        """
+        try:
+            self.state.set_removal_marks(removed_below, copied_clean_below, is_deferred=True)
+        except OSError as error:
+            raise self.lost_files.error("cannot write the removal marks", error) from error
+
+    def limit_removal_marks(self) -> None:
+        """Lowers the marks to the log end, because the offsets from there on will be given to new records.
+
+        :raises KafkaStorageError: the disk failed.
+        """
+        try:
+            self.state.limit_removal_marks(self.log_end_offset)
+        except OSError as error:
+            raise self.lost_files.error("cannot write the removal marks", error) from error
+
+    # -- truncate
+
+    def prepare_truncation(self, offset: Offset, *, hides_records: bool = False) -> bool:
+        """Returns True if a truncation to `offset` should wait for the directory's next checkpoint. Then ask again.
+
+        :param hides_records: the log start moves to `offset` now, and `advance_log_start_to` with `at_once` will follow
+        :raises KafkaStorageError: the disk failed.
+        """
+        if hides_records and offset > self.log_start_offset:
+            self.start.set_checkpoint_owed(True)
+            self.advance_log_start_to(offset)
+        return self.checkpoint.prepare_truncation(offset)
+
+    def write_checkpoints(self) -> None:
+        """Writes the checkpoints at once, if they promise more than the log and its high watermark do. Blocks.
+
+        :raises OSError: the disk failed.
+        """
+        self.checkpoint.write()
 
     def truncate_to(self, offset: Offset) -> None:
         """Removes everything from `offset` on, including the whole batch that holds it.
@@ -451,6 +732,32 @@ class PartitionLog:
         :raises KafkaStorageError: the disk failed.
         """
         self._truncation.restart_at(offset, self.config)
+
+    # -- the log start (rule 36); see `log_start.py`
+
+    @property
+    def deleted_below(self) -> Offset:
+        """How much of the log start retention or DeleteRecords explains."""
+        return Offset(min(self.start.explained_to, self.log_start_offset))
+
+    @property
+    def has_lost_start(self) -> bool:
+        """True if the log starts later than any deletion explains."""
+        return self.start.is_lost
+
+    @property
+    def deletion_due_ms(self) -> int:
+        """The leader's time at the last deletion by age, or 0 if the last one did not depend on a clock."""
+        return self.start.due_ms
+
+    def accept_explanation(self, explained_to: int, due_ms: int) -> None:
+        """Takes over the leader's explanation of a deletion, if it reaches further than this log's."""
+        self.start.accept_explanation(explained_to, due_ms)
+
+    def explain_restart(self, offset: int) -> None:
+        """Notes that the records below `offset` are left out on purpose. Call it before the log is restarted there."""
+        self.start.deletion_is_due(0)
+        self.start.explain(offset)
 
     def delete_below(self, offset: Offset, *, due_ms: int = 0) -> bool:
         """Deletes the records below `offset` on a leader, and notes why (rule 36); see `advance_log_start_to`.

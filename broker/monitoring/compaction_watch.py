@@ -15,7 +15,6 @@ from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
 from ..log.partition_log import PartitionLog
 from ..log.upkeep.compaction.log_cleaner import LogCleaner, lacking_space
-from ..log.views.compaction import compaction_marks
 
 DELAY_SECONDS_MAX: Final = 15 * 60
 _BEHIND: Final = (
@@ -56,11 +55,11 @@ class CompactionWatch:
         messages = {}
         time_slice = TimeSlice()
         for cleaner, key, log in self._compacted_logs():
-            if compaction_marks(log).is_given_up:
+            if log.compaction_marks.is_given_up:
                 messages[log.topic_partition] = _GIVEN_UP
             elif (end_offset := _due_up_to(cleaner, key, log)) is not None:
                 backlog = self._backlogs.get(log)
-                if backlog is None or backlog.end_offset <= compaction_marks(log).cleaned_to:
+                if backlog is None or backlog.end_offset <= log.compaction_marks.cleaned_to:
                     backlog = _Backlog(end_offset, now_s)
                 backlogs[log] = backlog
                 if needed_bytes := lacking_space(log):

@@ -11,7 +11,6 @@ from ...node.monitoring.metrics import Family, gauge
 from ...node.problems import Finding
 from ...proto.problems_pb2 import ProblemKind
 from ..log.folder.manager import LogManager
-from ..log.views.producers import producer_count
 
 PRODUCER_BYTES: Final = 600
 """The approximate memory of a producer that has sent one batch to one partition."""
@@ -50,7 +49,7 @@ class ProducerWatch:
         counts: Counter[str] = Counter()
         for manager in self._managers():
             for log in manager.logs.values():
-                if count := producer_count(log):
+                if count := log.producer_count:
                     counts[log.topic_partition.topic] += count
         return counts
 

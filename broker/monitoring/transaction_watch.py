@@ -11,7 +11,6 @@ from ...node.problems import Finding
 from ...node.process.time_slice import TimeSlice
 from ...proto.identifiers import TopicIdPartition
 from ...proto.problems_pb2 import ProblemKind
-from ..log.views.producers import first_open_offset
 from ..replication.partitions import Partitions
 from .stalls import duration_text
 
@@ -41,7 +40,7 @@ class TransactionWatch:
         findings = []
         time_slice = TimeSlice()
         for partition in tuple(self._partitions.by_key.values()):
-            first_offset = first_open_offset(partition.log)
+            first_offset = partition.log.first_open_offset
             if first_offset is not None and not partition.config.klamm_copy_of:  # a copy's source ends it
                 key = (partition.topic_id_partition, first_offset)
                 since_ms[key] = self._since_ms.get(key, now_ms)

@@ -21,7 +21,6 @@ from ...transport.cancellation import end_tasks
 from ..log.disks.log_dirs import LogDirs
 from ..log.errors import DiskFullError
 from ..log.log_config import LogConfig
-from ..log.views.integrity import is_damaged
 from .missing_records import MissingRecords
 from .partition import Partition
 from .partitions import Partitions
@@ -319,7 +318,7 @@ class Assignment:
         if self._partitions.bucket_listener is not None:
             self._partitions.bucket_listener.replica_created(partition)
         self._partitions.add(partition)
-        if is_damaged(log):
+        if log.is_damaged:
             self._repairs.damage_found(partition)
         self._missing_records.replica_created(partition)
         return partition

@@ -11,9 +11,6 @@ from ...proto.bucket_pb2 import RemoteLogRecord
 from ...proto.identifiers import LeaderEpoch, Offset
 from ..bucket.objects import Block
 from ..log.partition_log import PartitionLog
-from ..log.views.compaction import compaction_marks
-from ..log.views.integrity import damage_at, unrepairable_ranges
-from ..log.views.layout import earliest_epoch
 
 if TYPE_CHECKING:
     from ..bucket.history import History
@@ -60,7 +57,7 @@ class BucketView:
 
     def end_of_forgotten_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset] | None:
         """Looks up the end of an epoch that is older than the log. Returns None if the log must answer instead."""
-        earliest = earliest_epoch(self._log)
+        earliest = self._log.earliest_epoch
         if self.history is None or self.tiered_start is None or earliest is None or epoch >= earliest:
             return None
         return self.history.end_offset_for_epoch(epoch)
@@ -91,9 +88,9 @@ class BucketView:
         if end_offset > log.log_end_offset:
             return True
         # Only the epochs differ. That proves nothing if the batch is damaged, because its epoch is then a guess.
-        if damage_at(log, end_offset - 1):
+        if log.damage_at(end_offset - 1):
             return False
-        if end_offset > compaction_marks(log).compacted_below:
+        if end_offset > log.compaction_marks.compacted_below:
             return True
         # The gaps that compaction leaves can make an epoch seem newer than it was, but never older.
         last_epoch = self._last_epoch()
@@ -111,14 +108,14 @@ class BucketView:
         """
         offset = max(offset, self._log.log_start_offset)
         epoch = self._log.epoch_for_offset(offset)
-        return epoch is not None and epoch < leader_epoch and not damage_at(self._log, offset)
+        return epoch is not None and epoch < leader_epoch and not self._log.damage_at(offset)
 
     # --- damage on the disk or in the bucket -----------------------------------------------------------------
 
     @property
     def covers_damage_below(self) -> int:
         """The end of the last damaged range that no replica can repair, but that the bucket has. 0 if there is none."""
-        ends = [damaged.end_offset for damaged in unrepairable_ranges(self._log)]
+        ends = [damaged.end_offset for damaged in self._log.unrepairable_ranges]
         return max((end for end in ends if end <= self.uploaded_below), default=0)
 
     @property

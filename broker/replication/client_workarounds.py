@@ -6,14 +6,11 @@ was refused lately.
 """
 
 import logging
-from functools import partial
 from typing import TYPE_CHECKING
 
 from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import MAX_TOPIC_NAME_LENGTH
 from ...proto.records.batch import HEADER_SIZE, parse_header
-from ..log.views.layout import gauge_of
-from ..log.views.producers import producer_entry, take_any_sequence
 from .partition_request import PartitionProduce, ProduceOutcome, refusal
 from .refused_batches import RefusedBatches
 
@@ -39,7 +36,7 @@ class ClientWorkarounds:
         known = None
         topic_id = None
         if partition is not None and request.topic_id in (None, partition.topic_id_partition.topic_id):
-            known = partial(producer_entry, partition.log)
+            known = partition.log.producer_entry
             topic_id = partition.topic_id_partition.topic_id
         topic = request.topic or request.topic_id or ""  # this broker may not know the name yet
         header = parse_header(request.records)
@@ -51,7 +48,7 @@ class ClientWorkarounds:
         if len(request.records) < HEADER_SIZE:
             return None
         header = parse_header(request.records)
-        known = partial(producer_entry, partition.log)
+        known = partition.log.producer_entry
         topic_id, number = partition.topic_id_partition
         refused = self._refused_batches
         overtaken = refused.overtaken_by(request.topic, number, header, known, now_ms, topic_id)
@@ -61,7 +58,7 @@ class ClientWorkarounds:
         # client case: overtaking-batch
         if overtaken is None:
             return None
-        cause = " because the broker's disk is full" if gauge_of(partition.log).is_full else ""
+        cause = " because the broker's disk is full" if partition.log.disk.is_full else ""
         return ProduceOutcome(overtaken, f"a batch before this one was refused{cause}, and has not come again")
 
     def out_of_order(
@@ -76,10 +73,10 @@ class ClientWorkarounds:
         """
         if not leader.is_first:
             header = parse_header(request.records)
-            known = partial(producer_entry, partition.log)
+            known = partition.log.producer_entry
             topic_id, number = partition.topic_id_partition
             refused = self._refused_batches
-            is_unknown = producer_entry(partition.log, header.producer_id) is None and not header.is_transactional
+            is_unknown = partition.log.producer_entry(header.producer_id) is None and not header.is_transactional
             # client case: any-sequence-after-a-minute
             if is_unknown and refused.gave_up(topic_id, number, header, now_ms):
                 logger.warning(
@@ -89,7 +86,7 @@ class ClientWorkarounds:
                     header.producer_id,
                     header.base_sequence,
                 )
-                take_any_sequence(partition.log, header.producer_id)
+                partition.log.take_any_sequence(header.producer_id)
                 return None
             code = refused.came_early(request.topic, number, header, known, leader.leader_epoch, now_ms, topic_id)
             self.active = bool(refused)

@@ -25,8 +25,6 @@ from ...proto.identifiers import BrokerId, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.partition_log import PartitionLog
-from ..log.views.compaction import compaction_marks, limit_removal_marks, take_removal_marks
-from ..log.views.integrity import clear_doubt, has_stale_segments, is_damaged
 from .leader_replica import LeaderReplica
 from .problems import ProblemKind, ReplicaProblems
 from .repair.log_reads import LogReads
@@ -139,7 +137,7 @@ class CoordinatedCompaction:
         if leader is None:
             return self._removable_below
         followers = [self._clean_below.get(broker_id, 0) for broker_id in leader.state.followers]
-        return min([compaction_marks(self._partition.log).clean_below, *followers])
+        return min([self._partition.log.compaction_marks.clean_below, *followers])
 
     # --- the leader ------------------------------------------------------------------------------------------
 
@@ -150,7 +148,7 @@ class CoordinatedCompaction:
 
         :raises KafkaStorageError: the disk failed
         """
-        limit_removal_marks(self._partition.log)
+        self._partition.log.limit_removal_marks()
 
     def follower_reported(self, broker_id: BrokerId, clean_below: int, *, is_recopying: bool = False) -> None:
         """Notes how far a follower has compacted its log.
@@ -170,7 +168,7 @@ class CoordinatedCompaction:
 
     def fill(self, data: ReplicaPartitionData) -> None:
         """Adds what a follower must know of this log's compaction."""
-        marks = compaction_marks(self._partition.log)
+        marks = self._partition.log.compaction_marks
         data.removable_below = self.removable_below()
         data.removed_below = marks.removed_below
         data.clean_below = marks.clean_below
@@ -182,7 +180,7 @@ class CoordinatedCompaction:
         data.must_wait = leader is None or not self._has_read_log(broker_id) or broker_id in leader.state.isr.maximal
         if (crc := _crc_before(self._partition.log, end_offset)) is not None:
             data.previous_crc = crc
-        data.has_damage = is_damaged(self._partition.log)
+        data.has_damage = self._partition.log.is_damaged
 
     def _has_read_log(self, follower: BrokerId) -> bool:
         """Returns True if this log was read since the follower began to ask. The first call starts that."""
@@ -259,7 +257,7 @@ class CoordinatedCompaction:
     def keeps_copy(self) -> bool:
         """True if the log must be set aside before it is copied again. One that was still being copied need not."""
         log = self._partition.log
-        return self.recopy_reason is not None and compaction_marks(log).copied_clean_below <= log.log_end_offset
+        return self.recopy_reason is not None and log.compaction_marks.copied_clean_below <= log.log_end_offset
 
     def is_concerned(self, data: ReplicaPartitionData) -> bool:
         """Returns True if `check` is needed although the topic is not compacted: it has been."""
@@ -276,7 +274,7 @@ class CoordinatedCompaction:
         if data.answers_recopy or self.recopy_reason is not None:
             return self._next_step(data)
         log = partition.log
-        marks = compaction_marks(log)
+        marks = log.compaction_marks
         self._removable_below = data.removable_below
         end_offset = log.log_end_offset
         is_empty = log.log_start_offset == end_offset
@@ -289,14 +287,14 @@ class CoordinatedCompaction:
         if data.removed_below > end_offset or max(data.clean_below, marks.copied_clean_below) > end_offset:
             removed_below = data.removed_below if data.removed_below > end_offset else 0
             clean_below = data.clean_below if is_empty else min(marks.copied_clean_below, data.clean_below)
-            take_removal_marks(log, max(marks.removed_below, removed_below), clean_below)
+            log.take_removal_marks(max(marks.removed_below, removed_below), clean_below)
         return action
 
     def _next_step(self, data: ReplicaPartitionData) -> Action:
         partition = self._partition
         if self.recopy_reason is None or not data.answers_recopy:
             return AskAgain()
-        if self.recopy_reason is RecopyReason.UNFIT_REPAIR and (data.has_damage or not is_damaged(partition.log)):
+        if self.recopy_reason is RecopyReason.UNFIT_REPAIR and (data.has_damage or not partition.log.is_damaged):
             self.stop_recopying()  # a replica with a damaged range is better than none
             return AskAgain()
         is_compared = self.recopy_reason is RecopyReason.PRESUMED_ID and data.HasField("previous_crc")
@@ -316,7 +314,7 @@ class CoordinatedCompaction:
 
         That says nothing about stale segments. A leader keeps that mark: see `Repairs.replace_stale_segments`.
         """
-        if has_stale_segments(self._partition.log):
+        if self._partition.log.has_stale_segments:
             if not leads:
                 self.recopy(RecopyReason.STALE_SEGMENTS)
         elif is_elected:
@@ -325,7 +323,7 @@ class CoordinatedCompaction:
             self.recopy(RecopyReason.PRESUMED_ID)
 
     def _confirm_presumed_log(self) -> None:
-        clear_doubt(self._partition.log)
+        self._partition.log.clear_doubt()
         if self.recopy_reason in (RecopyReason.PRESUMED_ID, RecopyReason.STALE_SEGMENTS):
             self.stop_recopying()
 

@@ -25,7 +25,6 @@ from ...proto.records.transaction_marker import TransactionMarker, encode_marker
 from ..log.partition_log import PartitionLog
 from ..log.segments.segment import RELATIVE_OFFSET_MAX
 from ..log.storage.rolling import Rolling, UnpreparedAppend
-from ..log.views.producers import producer_entries
 from .leader_replica import LeaderReplica
 from .partition import Partition
 from .partition_request import ACKS_ALL, ProduceOutcome
@@ -147,7 +146,7 @@ def _jump(log: PartitionLog, end_offset: int, leader_epoch: LeaderEpoch) -> byte
     """
     batches = bytearray()
     offset = int(log.log_end_offset)
-    for producer_id, entry in producer_entries(log):
+    for producer_id, entry in log.producer_entries():
         if entry.transaction_start is not None and offset < end_offset:
             producer = ProducerId(producer_id), ProducerEpoch(entry.epoch), LeaderEpoch(entry.coordinator_epoch)
             marker = encode_marker(TransactionMarker(*producer, commits=False), entry.last_timestamp_ms)

@@ -15,10 +15,6 @@ from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.errors import DiskFullError
 from ..log.storage.rolling import Rolling
 from ..log.upkeep.log_repair import LogRepair
-from ..log.views.checkpoints import prepare_truncation
-from ..log.views.compaction import compaction_marks
-from ..log.views.layout import gauge_of, has_batches
-from ..log.views.producers import forget_stable_transactions, producer_count
 from .coordinated_compaction import CoordinatedCompaction
 from .guard import ReplicaGuard
 from .purgatory import FetchQueue
@@ -106,7 +102,7 @@ class FollowerReplica:
                 )
             except KafkaStorageError:
                 self._state.clamp_high_watermark()  # an empty log may have moved its start offset for the first batch
-                if not has_batches(log):
+                if not log.has_batches:
                     self._state.start_over_later()
                 raise
             self._state.set_failure(None)
@@ -117,7 +113,7 @@ class FollowerReplica:
             follower_high_watermark(old_high_watermark, response.high_watermark, log.log_end_offset)
         )
         if self._state.high_watermark > old_high_watermark:
-            forget_stable_transactions(log, self._state.high_watermark)
+            log.forget_stable_transactions(self._state.high_watermark)
             if self._fetches is not None:
                 self._fetches.finish_all()
             if self._stable_fetches is not None:
@@ -167,7 +163,7 @@ class FollowerReplica:
     def _take_producers(self, data: ReplicaPartitionData, offset: Offset) -> None:
         """Gives an empty log the leader's producer states, because it has no batches to learn them from."""
         log = self._log
-        if data.producers and not has_batches(log) and log.log_end_offset == offset and not producer_count(log):
+        if data.producers and not log.has_batches and log.log_end_offset == offset and not log.producer_count:
             log.take_producers(data.producers)
 
     def _note_epoch(self, leader_epoch: LeaderEpoch) -> None:
@@ -189,10 +185,10 @@ class FollowerReplica:
         hides_records = offset == leader_start_offset and not self._must_copy_again(offset, checks)
         if hides_records:
             self._state.set_high_watermark(max(self._state.high_watermark, offset))
-        return prepare_truncation(self._log, offset, hides_records=hides_records)
+        return self._log.prepare_truncation(offset, hides_records=hides_records)
 
     def _must_copy_again(self, offset: Offset, checks: Checks) -> bool:
-        return not checks.is_electable and offset < compaction_marks(self._log).compacted_below
+        return not checks.is_electable and offset < self._log.compaction_marks.compacted_below
 
     def _remove_diverged_records(self, offset: Offset, leader_start_offset: Offset, checks: Checks) -> None:
         """Truncates the log to `offset`, or empties it if the rest cannot be trusted.
@@ -218,7 +214,7 @@ class FollowerReplica:
         checks.compaction.stop_recopying()
 
     def _check_space(self, size_bytes: int) -> None:
-        disk = gauge_of(self._log)
+        disk = self._log.disk
         try:
             disk.admit(size_bytes, is_copy=True, is_own_state=self._log.topic_partition.topic in INTERNAL_TOPICS)
         except DiskFullError:

@@ -29,10 +29,6 @@ from ...proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
 from ...proto.records.batch import parse_header
 from ...proto.replication_pb2 import ReplicaPartitionData
 from ..log.partition_log import PartitionLog
-from ..log.views.checkpoints import write_checkpoints
-from ..log.views.compaction import compaction_marks
-from ..log.views.integrity import is_in_doubt
-from ..log.views.log_start import accept_explanation, deletion_due_ms, has_lost_start
 from .problems import ProblemKind, ReplicaProblems
 from .rules.follower import (
     Action,
@@ -135,7 +131,7 @@ class ReplicaGuard:
     @property
     def has_lost_start(self) -> bool:
         """True if this replica's own log start is unexplained. It then copies the older records from its leader."""
-        return has_lost_start(self.replica.log)
+        return self.replica.log.has_lost_start
 
     @property
     def may_be_last_copy(self) -> bool:
@@ -211,12 +207,12 @@ class ReplicaGuard:
         standing = Standing(
             high_watermark=replica.high_watermark,
             now_ms=own_wall_ms(replica.host.clock),
-            accepted_due_ms=deletion_due_ms(log),
+            accepted_due_ms=log.deletion_due_ms,
             first_batch_offset=partial(first_batch_offset, log),
-            starts_over=not (replica.electable or action.offset >= compaction_marks(log).compacted_below),
+            starts_over=not (replica.electable or action.offset >= log.compaction_marks.compacted_below),
             is_overruled=self._is_overruled,
             must_keep=self._must_keep,
-            was_disputed=self._is_disputed or is_in_doubt(log),
+            was_disputed=self._is_disputed or log.is_in_doubt,
             keeps_copy=data.answers_recopy and keeps_copy,
             set_aside=self._set_aside,
         )
@@ -240,7 +236,7 @@ class ReplicaGuard:
         If the process were killed, the old value would make the records that are copied next look committed.
         """
         try:
-            write_checkpoints(self.replica.log)
+            self.replica.log.write_checkpoints()
         except OSError as error:  # the next periodic checkpoint writes it
             logger.warning("checkpoint_failed partition=%s error=%s", self.replica, error)
 
@@ -286,13 +282,13 @@ class ReplicaGuard:
         log = self.replica.log
         explanation = _explanation_of(data)
         now_ms = own_wall_ms(self.replica.host.clock)
-        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, deletion_due_ms(log))
+        verdict = judge_log_start(log, Offset(data.log_start_offset), explanation, now_ms, log.deletion_due_ms)
         if verdict is LogStart.EXPLAINED:
             self._accept(explanation)
         return verdict
 
     def _accept(self, explanation: Explanation) -> None:
-        accept_explanation(self.replica.log, explanation.explained_to, explanation.due_ms)
+        self.replica.log.accept_explanation(explanation.explained_to, explanation.due_ms)
 
     def _stop(self, stop: StopFollowing, response: LeaderResponse) -> None:
         replica = self.replica

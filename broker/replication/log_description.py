@@ -10,10 +10,6 @@ from ...proto.controller_pb2 import BrokerHeartbeat
 from ...proto.identifiers import LeaderEpoch, Offset
 from ..log.formats.epoch_cache import EpochEntry
 from ..log.partition_log import PartitionLog
-from ..log.views.compaction import compaction_marks
-from ..log.views.integrity import is_damaged, is_in_doubt, missing_up_to
-from ..log.views.layout import epoch_entries
-from ..log.views.log_start import deleted_below
 
 if TYPE_CHECKING:
     from .leader_replica import PartitionKey
@@ -67,7 +63,7 @@ class LeaderlessLogs:
         """
         for key, epochs in tuple(self._damaged.items()):
             partition = self._partitions.get(key)
-            if partition is None or not is_damaged(partition.log) or epoch_entries(partition.log) != epochs:
+            if partition is None or not partition.log.is_damaged or partition.log.epoch_entries != epochs:
                 del self._damaged[key]
                 self._unsent[key] = None
         self.flush()
@@ -92,21 +88,21 @@ class LeaderlessLogs:
             else:
                 describe_log(entry.log, partition.log, partition.high_watermark)
                 entry.failed = partition.log.failure is not None or partition.failing
-                entry.damaged = is_damaged(partition.log)
+                entry.damaged = partition.log.is_damaged
                 if entry.damaged:
-                    self._damaged[key] = epoch_entries(partition.log)
+                    self._damaged[key] = partition.log.epoch_entries
         self.flush()
 
 
 def describe_log(into: ReplicaLog, log: PartitionLog, high_watermark: Offset) -> None:
     """Fills in a message, in place, because thousands may be sent at once."""
-    for epoch, start_offset in epoch_entries(log)[-EPOCHS_MAX:]:
+    for epoch, start_offset in log.epoch_entries[-EPOCHS_MAX:]:
         into.epochs.append(epoch)
         into.epoch_start_offsets.append(start_offset)
     into.log_start_offset = log.log_start_offset
-    into.deleted_below = deleted_below(log)
+    into.deleted_below = log.deleted_below
     into.log_end_offset = log.log_end_offset
     into.high_watermark = high_watermark
-    into.missing_up_to = missing_up_to(log)
-    into.presumed = is_in_doubt(log)
-    into.gaps_end_offset = min(compaction_marks(log).cleaned_by, log.log_end_offset)
+    into.missing_up_to = log.missing_up_to
+    into.presumed = log.is_in_doubt
+    into.gaps_end_offset = min(log.compaction_marks.cleaned_by, log.log_end_offset)

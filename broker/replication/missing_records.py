@@ -17,8 +17,6 @@ from ...cluster.image import PartitionImage
 from ...proto.identifiers import NONE_ID, LeaderEpoch, Offset
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.short_logs import ShortLog
-from ..log.views.compaction import compaction_marks
-from ..log.views.integrity import missing_up_to, stop_missing_records
 from .partition import Partition
 from .problems import ProblemKind, ReplicaProblems
 
@@ -60,16 +58,16 @@ class MissingRecords:
         end = log.log_end_offset
         message = f"At the start, the log was found to be short: {short.reason}."
         self._problems.report(ProblemKind.LOG_SHORTENED, message, *log.topic_partition, first_offset=end)
-        if missing_up_to(log):
+        if log.missing_up_to:
             self._problems.report(
                 ProblemKind.RECORDS_MISSING,
                 f"Committed records are missing on this replica: {short.reason}. It copies them as soon as a replica "
                 "that has them leads. If one is stopped, start it.",
                 *log.topic_partition,
                 first_offset=end,
-                end_offset=missing_up_to(log),
+                end_offset=log.missing_up_to,
             )
-        if missing_up_to(log) or short.drops_records:
+        if log.missing_up_to or short.drops_records:
             self._watched[partition] = _Watched(partition, short, end)
 
     def applied(self, partition: Partition, image: PartitionImage) -> None:
@@ -117,7 +115,7 @@ class MissingRecords:
         is_intact = is_filled and replaced_from is None
         if not is_filled and not (partition.in_isr and partition.leader_id is not None):
             return True
-        stop_missing_records(log)
+        log.stop_missing_records()
         self._problems.clear(ProblemKind.RECORDS_MISSING, *log.topic_partition)
         # Records of which nobody knows that they were committed count only if no other replica could have them.
         is_best_log = partition.leader is not None and log.log_end_offset == watched.end_offset
@@ -160,7 +158,7 @@ def _replaced_from(watched: _Watched, end_offset: int) -> int | None:
     if known is not None and known.start_offset < end_offset and epoch < known.epoch:
         return max(watched.end_offset, known.start_offset)  # the tail of a former leader, which was never committed
     # Where compaction has left gaps, a copy takes an epoch to begin too early.
-    is_compacted = end_offset <= compaction_marks(log).compacted_below
+    is_compacted = end_offset <= log.compaction_marks.compacted_below
     if watched.newest_epoch is not None and epoch > watched.newest_epoch and not is_compacted:
         return log.end_offset_for_epoch(LeaderEpoch(watched.newest_epoch))[1]
     return None

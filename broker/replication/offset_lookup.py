@@ -10,7 +10,6 @@ from ...proto.identifiers import LeaderEpoch, Offset
 from ..bucket.downloading import BROKER, Downloading, Requester
 from ..bucket.store import NO_BUCKET, BucketError
 from ..log.errors import LargeBatchError
-from ..log.views.timestamps import max_timestamp, offset_for_timestamp
 from .batches.batch_search import BatchSearch, UnsearchedBatch
 from .partition_request import (
     EARLIEST_LOCAL_TIMESTAMP,
@@ -168,8 +167,8 @@ def _search(partition: Partition, timestamp: int, batches: BatchSearch, requeste
         else:
             old = history.offset_for_timestamp(timestamp, log.log_start_offset, batches.find_first, requester)
     if timestamp != MAX_TIMESTAMP:
-        return old or offset_for_timestamp(log, timestamp, batches.find_first, partition.start_offset)
-    new = max_timestamp(log, batches.find_first, partition.start_offset)
+        return old or log.offset_for_timestamp(timestamp, batches.find_first, partition.start_offset)
+    new = log.max_timestamp(batches.find_first, partition.start_offset)
     return new if old is None or (new is not None and new[0] > old[0]) else old
 
 

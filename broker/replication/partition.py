@@ -29,9 +29,6 @@ from ..log.log_config import LogConfig
 from ..log.log_table import ReplicaLimits
 from ..log.partition_log import PartitionLog
 from ..log.storage.rolling import Rolling
-from ..log.views.integrity import is_in_doubt, is_offline
-from ..log.views.layout import gauge_of
-from ..log.views.log_start import explain_restart
 from .bucket_view import BucketView
 from .coordinated_compaction import CoordinatedCompaction
 from .epoch_state import EpochState
@@ -333,7 +330,7 @@ class Partition:
         self.electable = self.in_isr or self.host.broker_id in image.eligible_leader_replicas
         if self.electable:
             self.last_electable_epoch = image.leader_epoch
-        if is_in_doubt(self.log) and image.leader is not None:
+        if self.log.is_in_doubt and image.leader is not None:
             self.compaction.settle_presumed_log(is_elected=self.in_isr, leads=image.leader == self.host.broker_id)
         if self.in_isr and not was_in_isr:
             # The high watermark waits for this replica again, so a full disk must be reported at once.
@@ -455,7 +452,7 @@ class Partition:
 
     def _start_where_bucket_ends(self) -> None:
         end_offset = Offset(self.bucket.record.end_offset)
-        explain_restart(self.log, end_offset)
+        self.log.explain_restart(end_offset)
         self._start_over(end_offset)
 
     def _start_over(self, offset: Offset) -> None:
@@ -524,7 +521,7 @@ class Partition:
     @property
     def is_offline(self) -> bool:
         """True if the log directory has failed (rule 46)."""
-        return is_offline(self.log)
+        return self.log.is_offline
 
     @property
     def failing(self) -> bool:
@@ -576,9 +573,9 @@ class Partition:
         """Asks the controllers to let a replica with free space take over from this one."""
         now_ms = self.host.clock.monotonic_ms()
         if error.was_tried:
-            gauge_of(self.log).ran_out(now_ms)
+            self.log.disk.ran_out(now_ms)
             self.epoch_state.disk_filled(is_follower=self.leader is None)
-            gauge_of(self.log).note_waiting()
+            self.log.disk.note_waiting()
         if self.in_isr and self.closed is None and now_ms >= self.epoch_state.next_offer_ms:
             self.epoch_state.offer_role(next_offer_ms=now_ms + _OFFER_INTERVAL_MS)
             self.host.replica_failed(self, error)

@@ -5,7 +5,6 @@ from typing import Final
 from ...proto.errors import KafkaStorageError
 from ..log.errors import DiskFullError
 from ..log.storage.disk_gauge import DiskGauge
-from ..log.views.layout import gauge_of
 from .conflicts import LOOK_AGAIN_MS
 from .following import Following
 from .leader_replica import LeaderReplica
@@ -67,7 +66,7 @@ class ReplicaFailures:
             elif not isinstance(failure, DiskFullError):  # the log has failed in another way since
                 del self._leaders_waiting_for_space[partition]
                 self.sender.want(partition)
-            elif not gauge_of(partition.log).is_exhausted and partition.resume():
+            elif not partition.log.disk.is_exhausted and partition.resume():
                 del self._leaders_waiting_for_space[partition]
             elif offers:
                 self.replica_failed(partition, failure)
@@ -85,5 +84,5 @@ class ReplicaFailures:
     def _copy_again(self, disk: DiskGauge) -> None:
         """Makes the followers that waited for space on this disk fetch again. If it is still full, they wait again."""
         for partition in self._partitions.by_key.values():
-            if partition.epoch_state.waits_for_space and gauge_of(partition.log) is disk:
+            if partition.epoch_state.waits_for_space and partition.log.disk is disk:
                 partition.stop_waiting_for_space()

@@ -33,7 +33,6 @@ from ..access.partitions import NOT_READABLE, ClientPartitions, limit_wait
 from ..access.throttle import ClientThrottle
 from ..access.view import ClientView
 from ..groups.coordinator import GroupCoordinator
-from ..log.views.compaction import compaction_marks
 from ..membership.producer_ids import ProducerIds
 from ..replication.fetch_positions import FetchPositions
 from ..replication.partition_request import (
@@ -544,8 +543,8 @@ class BrokerService(
         if partition.timestamp == EARLIEST_TIMESTAMP and not outcome.error:
             replica = self._parts.replica_manager.partitions.get(partition.topic, partition.partition)
             if replica is not None:
-                response.removed_below = compaction_marks(replica.log).removed_below
-                response.cleaned_by = compaction_marks(replica.log).cleaned_by
+                response.removed_below = replica.log.compaction_marks.removed_below
+                response.cleaned_by = replica.log.compaction_marks.cleaned_by
         return response
 
     def _tiers(self, asked: broker_pb2.PartitionListOffsetsRequest) -> broker_pb2.PartitionTiers | None:

@@ -7,7 +7,6 @@ from ...cluster.image import MetadataImage
 from ...proto.errors import ErrorCode
 from ...proto.identifiers import TopicIdPartition, TopicPartition
 from ...proto.share_state_pb2 import SharePartitionRequest, SharePartitionResponse
-from ..log.views.layout import estimated_bytes_from, first_stored_offset, newest_timestamp_near
 from ..replication.partition_request import LATEST_TIMESTAMP
 from ..replication.retention.rule import Limits
 from .authors import requester_for
@@ -88,7 +87,7 @@ class LeaderAnswers:
         if replica.bucket.history is not None and replica.start_offset < log.log_start_offset:
             # A search by time would download a block each time, and wait for the bucket.
             if offset >= log.log_start_offset:
-                return 0 <= newest_timestamp_near(log, offset) < since_ms
+                return 0 <= log.newest_timestamp_near(offset) < since_ms
             listed = replica.bucket.history.known_list
             block = None if listed is None else next(listed.blocks_from(offset), None)
             return block is not None and 0 <= block.max_timestamp < since_ms
@@ -103,11 +102,11 @@ class LeaderAnswers:
 def _has_bytes_from(replica: Partition, offset: int, size_bytes: int) -> bool:
     """Returns True if the partition has at least this many bytes from the batch with this offset to its end."""
     log = replica.log
-    found_bytes = estimated_bytes_from(log, offset)
+    found_bytes = log.estimated_bytes_from(offset)
     history = replica.bucket.history
-    if offset < first_stored_offset(log) and history is not None and (listed := history.known_list) is not None:
+    if offset < log.first_stored_offset and history is not None and (listed := history.known_list) is not None:
         for block in listed.blocks_from(offset):
-            if block.base_offset >= first_stored_offset(log) or found_bytes >= size_bytes:
+            if block.base_offset >= log.first_stored_offset or found_bytes >= size_bytes:
                 break
             found_bytes += block.records_bytes
     return found_bytes >= size_bytes

@@ -16,7 +16,6 @@ from ...proto.identifiers import TopicIdPartition
 from ...proto.share_state_pb2 import ShareStateRequest
 from ..log.partition_log import PartitionLog
 from ..log.storage.compaction_progress import NO_LIMIT
-from ..log.views.timestamps import offset_for_timestamp
 from ..replication.coordinated_compaction import SlowestGroup
 from ..replication.partitions import Partitions
 from .state_requests import AskBroker, ask_coordinators, partition_request
@@ -77,7 +76,7 @@ class TombstoneHolds:
 def _recent_offset(log: PartitionLog, since_ms: int) -> int:
     """Returns where the first batch with a record from this time or later begins. It decodes no records."""
     try:
-        first = offset_for_timestamp(log, since_ms, lambda header, *_: (header.max_timestamp, header.base_offset))
+        first = log.offset_for_timestamp(since_ms, lambda header, *_: (header.max_timestamp, header.base_offset))
     except KafkaError:  # the log reports its damage itself, and any record may be recent
         return 0
     return log.log_end_offset if first is None else first[1]

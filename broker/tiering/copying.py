@@ -11,9 +11,6 @@ from ..log.partition_log import PartitionLog
 from ..log.producers.producer_replay import record_batch
 from ..log.producers.producer_state import ProducerStates
 from ..log.views.copy_source import abort_markers
-from ..log.views.integrity import check_outcomes
-from ..log.views.layout import segment_end
-from ..log.views.producers import producer_entry
 from ..replication.guard import first_batch_offset
 
 _READ_BYTES: Final = 512 << 10
@@ -32,7 +29,7 @@ async def fill_object(
     offset = writer.end_offset
     epoch = -1  # the leader epoch of the block that is being filled
     newest = -1  # the largest timestamp in that block
-    if (end := segment_end(log, first_batch_offset(log, Offset(offset)))) is not None:
+    if (end := log.segment_end(first_batch_offset(log, Offset(offset)))) is not None:
         end_offset = min(end_offset, end)
 
     def read_again(position: int, size: int) -> bytes:
@@ -49,7 +46,7 @@ async def fill_object(
         data = memoryview(log.view(Offset(offset), max_bytes=_READ_BYTES, end_offset=Offset(end_offset)))
         if not data:
             break
-        check_outcomes(log, data)
+        log.check_outcomes(data)
         taken = 0
         for position, header in batches(data):
             if position and header.partition_leader_epoch != epoch:
@@ -74,6 +71,6 @@ async def fill_object(
 def encode_producers(producers: ProducerStates, log: PartitionLog) -> bytes:
     """Returns a snapshot of the producers, after removing those that have expired in the log."""
     for producer_id in tuple(producers):
-        if producer_entry(log, producer_id) is None and producers.open_transaction(producer_id) is None:
+        if log.producer_entry(producer_id) is None and producers.open_transaction(producer_id) is None:
             producers.forget(producer_id)
     return producers.encode()

@@ -27,9 +27,7 @@ from ..bucket.store import BucketError
 from ..coordination.batches import decode_batch
 from ..cuts.leader import Cut, LeaderCuts, RestorePointError, obstacle, partition_names
 from ..groups.share.stored_records import KEY_PREFIX, parse_stored_key
-from ..log.views.compaction import compaction_marks
 from ..log.views.copy_source import bytes_from, read_also_hidden
-from ..log.views.layout import first_stored_offset
 from ..membership.metadata_follower import MetadataFollower
 from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
@@ -149,7 +147,7 @@ class Cuts(LeaderCuts):
         """
         log = partition.log
         uploader = self._uploaders.get(partition)
-        if log.size_bytes <= BACKLOG_BYTES_MAX or offset < first_stored_offset(log):
+        if log.size_bytes <= BACKLOG_BYTES_MAX or offset < log.first_stored_offset:
             return
         if uploader is not None and uploader.backlog_bytes > BACKLOG_BYTES_MAX:
             uploader.is_flush_wanted = True
@@ -198,7 +196,7 @@ async def _state_records(partition: Partition, offset: int, end_offset: int) -> 
     offset = max(offset, partition.log.log_start_offset)
     time_slice = TimeSlice()
     while offset < end_offset:
-        piece = _read_piece(partition, offset, end_offset, compaction_marks(partition.log).removed_below)
+        piece = _read_piece(partition, offset, end_offset, partition.log.compaction_marks.removed_below)
         data = piece.records
         for position, header in batches(data):
             if header.record_count:
@@ -213,7 +211,7 @@ async def _pieces(wanted: list[_TailRange], response: RoundResponse) -> AsyncIte
     """Yields the records of these ranges, and adds each partition that cannot be read to the response's obstacles."""
     time_slice = TimeSlice()
     for partition, offset, end_offset in wanted:
-        removed_below = compaction_marks(partition.log).removed_below
+        removed_below = partition.log.compaction_marks.removed_below
         while offset < end_offset:
             try:
                 piece = _read_piece(partition, offset, end_offset, removed_below)
@@ -264,7 +262,7 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 
     def goes_on_at(offset: int, leader_epoch: int) -> bool:
         """Returns False if the log has other records below `offset` by now, or has dropped tombstones after it."""
-        return compaction_marks(log).removed_below <= offset <= end_offset and partition.bucket.log_continues(
+        return log.compaction_marks.removed_below <= offset <= end_offset and partition.bucket.log_continues(
             offset, leader_epoch
         )
 
@@ -298,13 +296,13 @@ def _plan(partition: Partition, task: RoundRequest.Task, entry: RoundPartition, 
 def _read_piece(partition: Partition, offset: int, end_offset: int, removed_below: int) -> Tail.Piece:
     """Reads the next piece of a tail. `removed_below` is the log's value when the first piece was read."""
     log = partition.log
-    marks = compaction_marks(log)
+    marks = log.compaction_marks
     if partition.leader is None or log.closed or log.log_end_offset < end_offset:
         raise RestorePointError(f"it no longer leads {partition}")
     # Compaction may have removed a record in favour of one that is after the cut.
     if end_offset < marks.cleaned_by <= log.log_end_offset or marks.removed_below > max(removed_below, offset):
         raise RestorePointError(f"{partition} was compacted during the backup")
-    if offset < first_stored_offset(log):
+    if offset < log.first_stored_offset:
         raise RestorePointError(f"offset {offset} of {partition} is in no object, and no longer on the disk")
     data = bytes(read_also_hidden(log, offset, end_offset, _READ_BYTES))
     next_offset = max((header.next_offset for _, header in batches(data)), default=end_offset)

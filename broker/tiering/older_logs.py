@@ -18,7 +18,6 @@ from ...proto.problems_pb2 import ProblemKind
 from ...proto.rounds_pb2 import Round
 from ..log.disks.log_dirs import LogDirs
 from ..log.folder.short_logs import dropped_offsets
-from ..log.views.integrity import missing_up_to
 from ..replication.leader_replica import PartitionKey
 from ..replication.partition import Partition
 from ..replication.partitions import Partitions
@@ -57,7 +56,7 @@ class OlderLogs:
 
     def replica_created(self, partition: Partition) -> None:
         """Notes what the start has found. A log forgets that when it leads."""
-        if missing_up_to(partition.log):
+        if partition.log.missing_up_to:
             self._found_short.add(partition.key)
 
     def take_restore_point(self, newest: Round) -> None:

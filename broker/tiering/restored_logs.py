@@ -27,8 +27,6 @@ from ..bucket.store import DamagedObjectError, Store, UnreadableObjectError
 from ..coordination.batches import decode_batch, encode_batch
 from ..coordination.replay import Replay, TransactionalReplay
 from ..log.partition_log import PartitionLog
-from ..log.views.log_start import explain_restart
-from ..log.views.producers import open_transaction, producer_entries
 from ..replication.leader_replica import PartitionKey
 from ..transactions.marker_writer import TRANSACTIONS_TOPIC
 from ..transactions.metadata import PRODUCER_EPOCH_MAX, TransactionMetadata
@@ -65,7 +63,7 @@ class RestoredPartition:
         """Moves the empty logs to their start, and gives those of a tiered partition its producers."""
         if self.start_offset:
             for log in self.logs:
-                explain_restart(log, self.start_offset)
+                log.explain_restart(self.start_offset)
                 log.truncate_fully_and_start_at(self.start_offset)
         if self.record.is_tiered and self.record.newest:
             try:
@@ -111,8 +109,8 @@ class RestoredPartition:
             log.advance_log_start_to(self.start_offset)
             if is_copy:
                 continue  # its next offsets, and the ends of its transactions, come from its source
-            producer_ids = [ProducerId(producer_id) for producer_id, _ in producer_entries(log)]
-            writing = [producer_id for producer_id in producer_ids if open_transaction(log, producer_id) is not None]
+            producer_ids = [ProducerId(producer_id) for producer_id, _ in log.producer_entries()]
+            writing = [producer_id for producer_id in producer_ids if log.open_transaction(producer_id) is not None]
             for producer_id in writing:
                 marker = TransactionMarker(producer_id, _FENCING_EPOCH, leader_epoch, commits=False)
                 log.append_as_leader(encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms)

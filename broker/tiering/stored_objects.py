@@ -13,7 +13,6 @@ from ..bucket.bucket import Bucket
 from ..bucket.object_list import read_unlisted_footer
 from ..bucket.objects import Name, blocks_of, end_of, folder_of
 from ..bucket.store import Listed, UnreadableObjectError
-from ..log.views.integrity import damage_at
 from ..replication.partition import Partition
 
 
@@ -66,7 +65,7 @@ class StoredObjects:
             return True
         self._check()
         last_offset = Offset(block.end_offset - 1)
-        if last_offset < log.log_start_offset or damage_at(log, last_offset):
+        if last_offset < log.log_start_offset or log.damage_at(last_offset):
             return True
         *_, (_, uploaded) = batches(data[: block.records_bytes])
         on_disk = log.view(last_offset, max_bytes=1, end_offset=log.log_end_offset)

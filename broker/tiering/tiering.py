@@ -36,7 +36,6 @@ from ..bucket.history import History
 from ..bucket.store import BucketError, UnreadableObjectError
 from ..log.segments.segment_age import SegmentAge
 from ..log.storage.disk_gauge import DiskGauge
-from ..log.views.layout import gauge_of, segment_sizes
 from ..membership.metadata_follower import MetadataFollower
 from ..peers.links import Links
 from ..peers.service import ForwardingService
@@ -428,9 +427,9 @@ class Tiering:
             log = partition.log
             config = partition.config
             if config.tiered and not config.remote_log_copy_disable:
-                size_bytes = sum(segment_sizes(log, partition.bucket.uploaded_below)[:-1])
+                size_bytes = sum(log.segment_sizes(partition.bucket.uploaded_below)[:-1])
                 if size_bytes and is_upload_due(config, Backlog(size_bytes, waited_ms=0, ends_segment=True)):
-                    waiting[gauge_of(log)] += size_bytes
+                    waiting[log.disk] += size_bytes
         return any(size_bytes > _BACKLOG_SHARE_MAX * disk.free_bytes for disk, size_bytes in waiting.items())
 
     def check_uploads(self) -> Iterator[Finding]:

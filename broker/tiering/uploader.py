@@ -36,11 +36,7 @@ from ..bucket.objects import BLOCK_BYTES, Block, Name, ObjectWriter, blocks_of, 
 from ..bucket.store import BucketError, DamagedObjectError, UnreadableObjectError
 from ..log.producers.producer_state import ProducerStates
 from ..log.segments.segment_age import SegmentAge
-from ..log.views.compaction import compaction_marks
 from ..log.views.copy_source import LogChangedError, bytes_from, position_of, producers_at
-from ..log.views.integrity import may_be_damaged
-from ..log.views.layout import segment_ages, segment_end
-from ..log.views.log_start import deleted_below, has_lost_start
 from ..replication.leader_replica import LeaderReplica
 from ..replication.partition import Partition
 from .copying import encode_producers, fill_object
@@ -147,7 +143,7 @@ class Uploader:
             return False
         now_ms = self._host.clock.wall_ms()
         self._waiting_since_ms = min(self._waiting_since_ms or now_ms, now_ms)
-        ends_segment = segment_end(log, offset) != segment_end(log, stable_offset)
+        ends_segment = log.segment_end(offset) != log.segment_end(stable_offset)
         backlog = Backlog(self.backlog_bytes, now_ms - self._waiting_since_ms, ends_segment)
         return self.is_flush_wanted or is_upload_due(partition.config, backlog)
 
@@ -169,7 +165,7 @@ class Uploader:
                 return [SegmentAge(Offset(log.log_end_offset + 1), size_bytes=0, max_timestamp_ms=-1, modified_ms=0)]
             self._backlog_offset = offset
 
-        first, *later = segment_ages(log, offset)  # only the first one can be partly uploaded
+        first, *later = log.segment_ages(offset)  # only the first one can be partly uploaded
         return [first._replace(size_bytes=max(first.size_bytes - self._backlog_position, 0)), *later]
 
     def ages(self) -> list[SegmentAge]:
@@ -233,7 +229,7 @@ class Uploader:
 
         When in doubt it returns True, because the result is used to limit the memory of the uploads.
         """
-        was_compacted = compaction_marks(self._log).cleaned_by > self.partition.bucket.record.end_offset
+        was_compacted = self._log.compaction_marks.cleaned_by > self.partition.bucket.record.end_offset
         is_compacted = self.partition.config.compacted or was_compacted
         may_copy_again = self.is_review_due or self.history.damaged or is_compacted
         return (self._log.size_bytes if may_copy_again else self.backlog_bytes) > BLOCK_BYTES
@@ -262,7 +258,7 @@ class Uploader:
         self._check()
         # Use the log start only as far as a known deletion explains it. A later start means that this disk is damaged,
         # which is no reason to delete anything in the bucket.
-        start = old.start_offset if old.is_tiered else deleted_below(log)
+        start = old.start_offset if old.is_tiered else log.deleted_below
         kept = self._usable(objects or [], max(start, old.start_offset))
         if objects is None or len(kept) < len(objects) or not partition.bucket.is_continued:
             return await self._copy_again(old, kept)
@@ -301,7 +297,7 @@ class Uploader:
             return objects
         # Compaction may have dropped a tombstone before it was uploaded, whatever the topic's policy is now. With the
         # old objects, a restore would then bring the deleted key back.
-        if not partition.bucket.record.is_tiered and compaction_marks(log).removed_below > end_of(objects[-1]):
+        if not partition.bucket.record.is_tiered and log.compaction_marks.removed_below > end_of(objects[-1]):
             return []
         if partition.config.compacted:
             is_large = sum(map(records_bytes_of, objects)) > 2 * log.size_bytes
@@ -329,9 +325,9 @@ class Uploader:
         """
         partition = self.partition
         log = self._log
-        if partition.bucket.record.is_tiered or compaction_marks(log).cleaned_to <= log.log_start_offset:
+        if partition.bucket.record.is_tiered or log.compaction_marks.cleaned_to <= log.log_start_offset:
             return False
-        if may_be_damaged(log) or start < log.log_start_offset:  # the objects may be the only intact copy
+        if log.may_be_damaged or start < log.log_start_offset:  # the objects may be the only intact copy
             return False
         age_ms = self._host.clock.wall_ms() - objects[0].created_ms
         # Once the topic is tiered, consumers read these objects, and the disk can no longer replace them.
@@ -350,10 +346,10 @@ class Uploader:
         log = self._log
         stable_offset = self.partition.last_stable_offset
         bucket_end = old.end_offset if self.partition.bucket.is_continued else 0
-        if stable_offset < max(compaction_marks(log).removed_below, bucket_end):
+        if stable_offset < max(log.compaction_marks.removed_below, bucket_end):
             raise LogChangedError("the high watermark has not reached the end of the bucket yet")
         if old.is_tiered or (
-            kept and end_of(kept[-1]) >= max(log.log_start_offset, compaction_marks(log).removed_below)
+            kept and end_of(kept[-1]) >= max(log.log_start_offset, log.compaction_marks.removed_below)
         ):
             return await self._copy(old, kept, old.start_offset, up_to=stable_offset)
         return await self._copy(old, [], log.log_start_offset, up_to=stable_offset)
@@ -369,7 +365,7 @@ class Uploader:
         log = self._log
         host = self._host
         objects = [entry for entry in earlier if end_of(entry) > start]
-        removed_below = compaction_marks(log).removed_below
+        removed_below = log.compaction_marks.removed_below
         truncations = log.truncations
         # Resume a long copy after a failed call. If it restarted each time, it might never finish.
         basis = _CopyBasis(old.generation, start, len(objects), removed_below, truncations)
@@ -382,7 +378,7 @@ class Uploader:
 
         def check() -> None:
             self._check()
-            if log.truncations != truncations or compaction_marks(log).removed_below > max(removed_below, offset):
+            if log.truncations != truncations or log.compaction_marks.removed_below > max(removed_below, offset):
                 raise LogChangedError(f"{partition} was compacted during its upload")
 
         producers = await self._producers_at(offset)
@@ -404,7 +400,7 @@ class Uploader:
             self.leader.keep_producers(writer.end_offset, snapshot)
             # Compaction has removed records in favor of newer ones below `cleaned_by`. The same commit must include
             # those newer records, or the bucket would have no value for their keys.
-            if offset >= max(up_to or 0, compaction_marks(log).cleaned_by):
+            if offset >= max(up_to or 0, log.compaction_marks.cleaned_by):
                 break
             stable_offset = partition.last_stable_offset
         self._unfinished_basis = None
@@ -422,7 +418,7 @@ class Uploader:
         """
         # A new object would prolong the stay of records that were deleted, or that compaction may have removed.
         from_offset = max(
-            start, compaction_marks(self._log).cleaned_to, *(block.end_offset for block in self.history.damaged)
+            start, self._log.compaction_marks.cleaned_to, *(block.end_offset for block in self.history.damaged)
         )
         replaced = objects_to_merge(self.partition.config, objects, writer.entry, from_offset=from_offset)
         if not replaced:
@@ -483,7 +479,7 @@ class Uploader:
         # Restore points from before the recovery may have higher generations. New objects must get a still higher one,
         # or the sweep would take them for abandoned and delete them.
         new.generation = max(new.generation, recovery_offset)
-        is_disk_damaged = may_be_damaged(log) or has_lost_start(log)
+        is_disk_damaged = log.may_be_damaged or log.has_lost_start
         if is_disk_damaged or self.partition.config.remote_log_copy_disable:  # nothing can replace the objects
             return new
         if new.start_offset < swept_below or (not new.is_tiered and self._may_lack_compacted_records(adopted)):

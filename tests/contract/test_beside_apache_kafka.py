@@ -41,7 +41,6 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.recovery.loader import LogPlace
 from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.views.producers import open_transaction
 from klamm.client import Admin
 from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.errors import NodeNotReadyError
@@ -240,8 +239,8 @@ def test_each_takes_over_what_the_other_has_written(kafka: ApacheKafka, tmp_path
     first_open = log.last_stable_offset(log.log_end_offset)
     assert log.read(first_open, max_bytes=1, end_offset=log.log_end_offset).endswith(b"open\x00")
 
-    producer_id = next(each for each in log.derived.producers if open_transaction(log, ProducerId(each)) is not None)
-    epoch, leader_epoch = open_transaction(log, ProducerId(producer_id)), log.derived.epoch_cache.latest_epoch
+    producer_id = next(each for each in log.derived.producers if log.open_transaction(ProducerId(each)) is not None)
+    epoch, leader_epoch = log.open_transaction(ProducerId(producer_id)), log.derived.epoch_cache.latest_epoch
     assert epoch is not None and leader_epoch is not None
     end(log, producer_id, epoch=epoch, coordinator_epoch=100, leader_epoch=leader_epoch)
     for number in range(600):  # ids that no other producer has

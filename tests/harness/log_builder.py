@@ -11,7 +11,6 @@ from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.log.recovery.loader import LogPlace
 from klamm.broker.log.recovery.open_log import create_log, load_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.views.compaction import compaction_marks
 from klamm.proto.identifiers import LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition
 from klamm.proto.records.batch import batches, check_batch
 from klamm.proto.records.transaction_marker import TransactionMarker
@@ -132,4 +131,4 @@ def offsets(data: bytes) -> list[tuple[int, int]]:
 
 def is_complete_below(log: PartitionLog, offset: int) -> bool:
     """Returns False if records below `offset` may be missing because later ones have replaced them."""
-    return offset >= compaction_marks(log).compacted_below
+    return offset >= log.compaction_marks.compacted_below

@@ -3,7 +3,6 @@
 from harness.log_builder import NOW_MS
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.deleted_segments import delete_segments
-from klamm.broker.log.views.layout import segment_ages
 from klamm.broker.replication.retention.holds import holds_of_log
 from klamm.broker.replication.retention.rule import Limits, new_start
 from klamm.proto.identifiers import Offset
@@ -14,7 +13,7 @@ A_WEEK = Limits(retention_ms=7 * 86_400_000)
 def expire(log: PartitionLog, now_ms: int, high_watermark: int, limits: Limits = A_WEEK) -> bool:
     """Moves the log start past the expired segments. Returns True if it has moved."""
     holds = holds_of_log(log, Offset(high_watermark))
-    start = new_start(segment_ages(log), limits, holds, start_offset=log.log_start_offset, now_ms=now_ms)
+    start = new_start(log.segment_ages(), limits, holds, start_offset=log.log_start_offset, now_ms=now_ms)
     return start.offset > log.log_start_offset and log.delete_below(start.offset, due_ms=start.due_ms)
 
 

@@ -9,7 +9,7 @@ from harness.repository import ROOT
 
 pytestmark = pytest.mark.job("lint")
 
-VALUES = {"config", "topic_partition"}
+VALUES = {"config", "topic_partition", "disk"}  # the gauge belongs to the directory
 
 
 def parts_used(source: str, parts: set[str]) -> list[str]:

@@ -17,10 +17,6 @@ from ....proto.errors import KafkaStorageError
 from ....proto.identifiers import Offset
 from ...log.partition_log import PartitionLog
 from ...log.segments.segment_age import SegmentAge
-from ...log.views.compaction import compaction_marks
-from ...log.views.integrity import is_damaged
-from ...log.views.layout import active_base_offset, first_stored_offset, segment_ages, segment_end
-from ...log.views.producers import forget_producer, producer_entries
 from ...replication.partition import Partition
 from ...replication.replica_manager import ReplicaManager
 from ...replication.retention.holds import holds_of_log
@@ -78,7 +74,7 @@ class LogTimeTravel:
             leads = partition.leader is not None
             end_offset = log.log_end_offset if leads else partition.high_watermark
             if end_offset:
-                times = [written_ms(segment, now_ms) for segment in segment_ages(log) if segment.size_bytes]
+                times = [written_ms(segment, now_ms) for segment in log.segment_ages() if segment.size_bytes]
                 ends[str(partition.topic_id_partition)] = [leads, end_offset, max(times, default=now_ms)]
             if leads and end_offset:
                 log.roll(now_ms)
@@ -106,7 +102,7 @@ class LogTimeTravel:
         end_offset = parts[0].end.offset
         if partition.leader is not None and (log.config.compacted or partition.high_watermark < end_offset):
             partition.leader.log_start_advanced()  # with that, idle followers also learn how far all are compacted
-        if active_base_offset(log) < end_offset <= log.log_end_offset:
+        if log.active_base_offset < end_offset <= log.log_end_offset:
             log.roll(self._clock.wall_ms())
         self._forget_idle_producers(log, parts)
         finished_below = Offset(0)
@@ -129,7 +125,7 @@ class LogTimeTravel:
         """Returns True if this broker leads, and retention may delete records unless a queue needs them."""
         if partition.leader is None or partition.config.tiered:  # the ages of objects may have to be downloaded
             return partition.leader is not None
-        ages = self._older(parts, segment_ages(partition.log), partition.high_watermark)
+        ages = self._older(parts, partition.log.segment_ages(), partition.high_watermark)
         start = self._retention.start_on_disk(partition, ages, partition.high_watermark)
         return start.offset > partition.log.log_start_offset
 
@@ -155,14 +151,14 @@ class LogTimeTravel:
 
     def _forget_idle_producers(self, log: PartitionLog, parts: list[AgedPart]) -> None:
         limit_ms = self._logs.producer_id_expiration_ms
-        for producer_id, entry in producer_entries(log):
+        for producer_id, entry in log.producer_entries():
             if entry.transaction_start is not None:
                 continue
             idle_ms = self._advances.for_stored(entry.last_timestamp_ms)  # that of a marker, if one came last
             if entry.batches:
                 idle_ms = min(idle_ms, added_below(parts, entry.batches[-1].last_offset + 1))
             if idle_ms >= limit_ms:
-                forget_producer(log, producer_id)
+                log.forget_producer(producer_id)
 
     async def _age_tiers(self, partition: Partition, parts: list[AgedPart], finished_below: Offset) -> str | None:
         """Applies the whole retention if this broker leads, and uploads what the local retention lets the disks drop.
@@ -172,7 +168,7 @@ class LogTimeTravel:
         log = partition.log
         bucket = self._bucket
         leader = partition.leader
-        if leader is None or is_damaged(log) or bucket is None:
+        if leader is None or log.is_damaged or bucket is None:
             return None
         if (objects := bucket.ages(partition)) is None:
             return "its objects are being listed"
@@ -185,7 +181,7 @@ class LogTimeTravel:
         if bucket.is_down or partition.config.remote_log_copy_disable:
             return None
         stable_offset = partition.last_stable_offset
-        ages = self._older(parts, segment_ages(log), stable_offset)
+        ages = self._older(parts, log.segment_ages(), stable_offset)
         holds = holds_of_log(log, stable_offset)  # all but that of the bucket, which the upload is to end
         dropped = new_start(
             ages.segments, Limits.of_disk(partition.config), holds, start_offset=Offset(0), now_ms=ages.now_ms
@@ -196,10 +192,10 @@ class LogTimeTravel:
         """Applies retention if this broker leads. Returns the followers in sync that have not done the same."""
         log = partition.log
         leader = partition.leader
-        if leader is None or is_damaged(log):
+        if leader is None or log.is_damaged:
             return []
         cuts = partition.high_watermark, finished_below, partition.bucket.uploaded_below
-        self._retention.expire_on_disk(partition, self._older(parts, segment_ages(log), *cuts), finished_below)
+        self._retention.expire_on_disk(partition, self._older(parts, log.segment_ages(), *cuts), finished_below)
         if (start := min(partition.start_offset, partition.high_watermark)) > log.log_start_offset:
             leader.advance_log_start_to(start)  # a committed start, which the tiering would apply only at its next tick
         starts = leader.log_starts.reported
@@ -218,10 +214,10 @@ class LogTimeTravel:
         wanted = min(compacted_below(parts, log.config, now_ms), partition.last_stable_offset)
         if wanted <= log.log_start_offset:
             return False
-        end = segment_end(log, wanted - 1)
+        end = log.segment_end(wanted - 1)
         if end is None or end > partition.high_watermark:
             return self._is_replicating(partition)
-        if wanted > compaction_marks(log).cleaned_to:
+        if wanted > log.compaction_marks.cleaned_to:
             await log.flush()
             await cleaner.clean_now(key, wanted, 0)
         expired = min(expired_below(parts, log.config, now_ms), wanted)
@@ -241,5 +237,5 @@ class LogTimeTravel:
 
 
 def _has_deleted_segment(log: PartitionLog) -> bool:
-    end = segment_end(log, first_stored_offset(log))
+    end = log.segment_end(log.first_stored_offset)
     return end is not None and end <= log.log_start_offset

@@ -1,1 +1,1 @@
-"""What the rest of the broker may ask of a log, by subject, beside the methods of `PartitionLog`."""
+"""Longer reads of a log for the rest of the broker: uploads, comparisons and checks. Getters are its methods."""

@@ -13,8 +13,6 @@ from ...log.errors import LogCorruptError
 from ...log.integrity.damage import DamagedRange
 from ...log.partition_log import PartitionLog
 from ...log.upkeep.repair_piece import Piece
-from ...log.views.compaction import compaction_marks
-from ...log.views.integrity import damaged_ranges
 from ..rules.removals import Front, may_join
 
 _READ_BYTES: Final = 256 * 1024
@@ -30,13 +28,13 @@ async def fits_removals(log: PartitionLog, damaged: DamagedRange, piece: Piece) 
     open_in_piece: set[int] = set()
     _follow_transactions(piece.records, open_in_piece)
     front = Front(piece.next_offset, piece.peer.cleaned_to, bool(open_in_piece))
-    if piece.records and not may_join(front, compaction_marks(log).removed_below):
+    if piece.records and not may_join(front, log.compaction_marks.removed_below):
         return False
     removed_below = min(piece.peer.removed_below, piece.next_offset)
     if piece.first_offset <= log.log_start_offset or removed_below <= piece.first_offset:
         return True
     is_open = await _has_open_transaction(log, Offset(piece.first_offset))
-    return may_join(Front(piece.first_offset, compaction_marks(log).clean_below, is_open), removed_below)
+    return may_join(Front(piece.first_offset, log.compaction_marks.clean_below, is_open), removed_below)
 
 
 async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
@@ -48,7 +46,7 @@ async def _has_open_transaction(log: PartitionLog, end_offset: Offset) -> bool:
             records = log.view(Offset(offset), max_bytes=_READ_BYTES, end_offset=end_offset)
         except LogCorruptError:
             # A gap may be all that lies between the last batch and the range.
-            return bool(producers) or any(damaged.first_offset < end_offset for damaged in damaged_ranges(log))
+            return bool(producers) or any(damaged.first_offset < end_offset for damaged in log.damaged_ranges)
         if not records:
             break
         offset = _follow_transactions(records, producers)

@@ -14,7 +14,7 @@ from ....proto.errors import KafkaStorageError
 from ....transport.cancellation import end_tasks
 from ...log.partition_log import PartitionLog
 from ...log.upkeep.scrub import scrub_log
-from ...log.views.integrity import look_for_wrong_files
+from ...log.views.wrong_files import look_for_wrong_files
 
 logger = logging.getLogger(__name__)
 

@@ -23,7 +23,6 @@ from ....cluster.image import MetadataImage, PartitionImage
 from ....proto.command_pb2 import Command, CommandResponse, CompleteReassignmentsCommand
 from ....proto.identifiers import BrokerEpoch, BrokerId
 from ....transport.cancellation import end_tasks
-from ...log.views.integrity import is_damaged
 from ..streams.command_sender import CommandSender, Submit
 from .log_reads import READ_AGAIN_SECONDS, LogReads, check_files
 
@@ -118,7 +117,7 @@ class MoveChecks:
             if (
                 partition_image is not None
                 and partition in self._checked
-                and not is_damaged(log)
+                and not log.is_damaged
                 and log.failure is None
             ):
                 topic_id, number = partition.key

@@ -33,14 +33,6 @@ from ...log.formats.file_names import LOG_SUFFIX, file_name
 from ...log.integrity.damage import DamagedRange
 from ...log.upkeep.log_repair import LogRepair
 from ...log.upkeep.log_tasks import start_log_task
-from ...log.views.integrity import (
-    clear_doubt,
-    damaged_ranges,
-    has_stale_segments,
-    is_damaged,
-    lacks_producer_state,
-    unrepairable_ranges,
-)
 from ..problems import ProblemKind
 from ..streams.command_sender import Submit
 from ..streams.transport import ReplicaTransport
@@ -105,7 +97,7 @@ class Repairs:
 
         Call this for a leader. If its log has stale segments, it hands over to a replica that has none.
         """
-        is_new = has_stale_segments(partition.log) and partition not in self._with_stale_segments
+        is_new = partition.log.has_stale_segments and partition not in self._with_stale_segments
         if is_new and not self._is_stopped and self._may_be_replaced(partition):
             self._with_stale_segments.add(partition)
             hand_over = partial(self._hand_over_stale_segments, partition)
@@ -134,7 +126,7 @@ class Repairs:
             return []
         async with running.lock:
             await running.repair.attempt(self._peers(partition))
-            if damaged_ranges(partition.log) and running.repair.silent and not force:
+            if partition.log.damaged_ranges and running.repair.silent and not force:
                 raise PolicyViolationError(
                     f"there is no answer from {brokers_named(running.repair.silent)}, where the records may be intact; "
                     "start it, or use --force"
@@ -184,7 +176,7 @@ class Repairs:
 
     async def _repair_until_intact(self, partition: Partition, running: _Running) -> None:
         backoff = Backoff(_RETRY_MS, _RETRY_MS_MAX)
-        while partition.closed is None and is_damaged(partition.log):
+        while partition.closed is None and partition.log.is_damaged:
             async with running.lock, self._slots:
                 running.wakeup.clear()
                 try:
@@ -195,7 +187,7 @@ class Repairs:
                         logger.error("repair_failed partition=%s error=%s", partition, error)
                     running.failure = str(error)
             self._report(partition, running)
-            if is_damaged(partition.log):
+            if partition.log.is_damaged:
                 await asyncio.sleep(_RETRY_MS / 1000)  # even if the attempt itself has found more
                 with suppress(TimeoutError):
                     async with asyncio.timeout((backoff.next_ms() - _RETRY_MS) / 1000):
@@ -231,7 +223,7 @@ class Repairs:
             await asyncio.sleep(min(_HAND_OVER_MS, partition.host.replica_lag_time_max_ms // 3) / 1000)
             if self._running.get(partition) is not running:
                 return
-            if damaged_ranges(partition.log) or lacks_producer_state(partition.log):
+            if partition.log.damaged_ranges or partition.log.lacks_producer_state:
                 await self._hand_over(partition)
 
     async def _hand_over_stale_segments(self, partition: Partition) -> None:
@@ -252,12 +244,12 @@ class Repairs:
         """
         leader = partition.leader
         log = partition.log
-        if leader is None or partition.closed is not None or not has_stale_segments(log):
+        if leader is None or partition.closed is not None or not log.has_stale_segments:
             return False
         if partition.compaction.copied_by.issuperset(leader.state.followers):
             logger.error("stale_segments_kept partition=%s", partition)
-            clear_doubt(log)
-        return has_stale_segments(log)
+            log.clear_doubt()
+        return log.has_stale_segments
 
     async def _hand_over(self, partition: Partition) -> bool:
         """Returns True if the controllers were asked to let a replica lead that is in sync and intact."""
@@ -266,10 +258,10 @@ class Repairs:
         if leader is None:
             return False
         others = leader.state.isr.committed - {self._broker_id} - self._full_brokers()
-        if not is_damaged(log):
+        if not log.is_damaged:
             others -= partition.compaction.copied_by  # they have the same stale segments
         intact = {peer for peer in sorted(others) if await self._is_intact(peer, partition)}
-        if not intact or partition.leader is not leader or not (is_damaged(log) or has_stale_segments(log)):
+        if not intact or partition.leader is not leader or not (log.is_damaged or log.has_stale_segments):
             return False
         logger.warning(
             "damaged_leader_hands_over partition=%s epoch=%d to=%s", partition, leader.leader_epoch, sorted(intact)
@@ -308,8 +300,8 @@ class Repairs:
             return
         problems = partition.host.problems
         name = (partition.topic, partition.key[1])
-        ranges = damaged_ranges(partition.log)
-        unrepairable = unrepairable_ranges(partition.log)
+        ranges = partition.log.damaged_ranges
+        unrepairable = partition.log.unrepairable_ranges
         lost = [damaged for damaged in ranges if damaged in unrepairable]
         waiting = [damaged for damaged in ranges if damaged not in unrepairable]
         is_target = self._is_target(partition)
@@ -337,7 +329,7 @@ class Repairs:
             message = f"{_described(waiting)}. {what_next}{move}"
             first, end = waiting[0].first_offset, waiting[0].end_offset
             problems.report(ProblemKind.DAMAGED, message, *name, first_offset=first, end_offset=end)
-        elif is_damaged(partition.log) and not lost:
+        elif partition.log.is_damaged and not lost:
             problems.report(ProblemKind.DAMAGED, f"A file of the log must be written again. {what_next}", *name)
         else:
             problems.clear(ProblemKind.DAMAGED, *name)

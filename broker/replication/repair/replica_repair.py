@@ -15,7 +15,6 @@ from ...log.integrity.damage import DamagedRange
 from ...log.upkeep.log_repair import LogRepair
 from ...log.upkeep.repair_piece import PeerLog, Piece
 from ...log.upkeep.scrub import scrub_log
-from ...log.views.integrity import damage_at, damaged_ranges, lacks_producer_state
 from ..coordinated_compaction import RecopyReason
 from ..problems import ProblemKind
 from .compacted_piece import fits_removals
@@ -60,7 +59,7 @@ class ReplicaRepair:
                 self._note(ProblemKind.FILE_REBUILT, f"{segment.path} was deleted or replaced, and is written again.")
         offset = 0
         while not log.closed and (
-            next_range := next((span for span in damaged_ranges(log) if span.end_offset > offset), None)
+            next_range := next((span for span in log.damaged_ranges if span.end_offset > offset), None)
         ):
             damaged = self._examined(next_range)
             if damaged is not None:
@@ -77,7 +76,7 @@ class ReplicaRepair:
             offset = next_range.end_offset
         self._writer.attempted(lacked)
         self.with_unfit_copy = with_unfit_copy
-        if lacks_producer_state(log) and not damaged_ranges(log):
+        if log.lacks_producer_state and not log.damaged_ranges:
             first_offset, end_offset = self._writer.state_span()
             await scrub_log(log, first_offset=first_offset, end_offset=end_offset)
             await self._writer.rebuild_state()
@@ -88,7 +87,7 @@ class ReplicaRepair:
         offset = max(damaged.first_offset, self._log.log_start_offset)
         if damaged.end_position - damaged.position <= _EXAMINED_BYTES_MAX:
             self._writer.examine(offset)
-        return damage_at(log, offset)
+        return log.damage_at(offset)
 
     async def _repair(
         self, damaged: DamagedRange, peers: Sequence[BrokerId], given_up: list[tuple[int, int]] | None
@@ -105,7 +104,7 @@ class ReplicaRepair:
             truncations = log.truncations
             offset = max(rest.first_offset, log.log_start_offset)
             piece = await self._gather(offset, rest, peers, sources, takes_any=given_up is not None)
-            if log.truncations != truncations or rest not in damaged_ranges(log):
+            if log.truncations != truncations or rest not in log.damaged_ranges:
                 break
             is_fetched = piece is not None
             if piece is None and given_up is not None:
@@ -119,10 +118,10 @@ class ReplicaRepair:
                     has_records = has_records or any(header.record_count for _, header in batches(piece.records))
                 elif given_up is not None:
                     given_up.append((piece.first_offset, piece.next_offset))
-                rest = damage_at(log, piece.next_offset) if piece.next_offset < rest.end_offset else None
+                rest = log.damage_at(piece.next_offset) if piece.next_offset < rest.end_offset else None
             else:
                 break
-        if sources and damage_at(log, max(first_offset, log.log_start_offset)) is None:
+        if sources and log.damage_at(max(first_offset, log.log_start_offset)) is None:
             end_offset = damaged.end_offset if rest is None else rest.first_offset
             self._repaired(damaged, end_offset, size_bytes, sources, has_records=has_records)
         return lacked
@@ -203,7 +202,7 @@ class ReplicaRepair:
         An epoch cache that was rebuilt from the batches knows nothing of damaged ones.
         """
         last = self._log.log_end_offset - 1
-        while offset < last and (damaged := damage_at(self._log, offset)) is not None:
+        while offset < last and (damaged := self._log.damage_at(offset)) is not None:
             offset = damaged.end_offset
         return min(offset, last)
 

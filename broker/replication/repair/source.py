@@ -11,8 +11,6 @@ from ....proto.identifiers import NONE_ID, LeaderEpoch, Offset
 from ....proto.replication_pb2 import FetchRangeRequest, FetchRangeResponse
 from ...log.errors import LogCorruptError
 from ...log.partition_log import PartitionLog
-from ...log.views.compaction import compacted_end, compaction_marks
-from ...log.views.integrity import damage_at, is_damaged
 
 if TYPE_CHECKING:
     from ..partition import Partition
@@ -29,7 +27,7 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
         return FetchRangeResponse(error_code=ErrorCode.UNKNOWN_TOPIC_ID)
     log = partition.log
     response = FetchRangeResponse(
-        next_offset=NONE_ID, offset_gaps=log.has_gaps, cleaned_to=compaction_marks(log).clean_below
+        next_offset=NONE_ID, offset_gaps=log.has_gaps, cleaned_to=log.compaction_marks.clean_below
     )
     try:
         if request.offset < log.log_start_offset:
@@ -37,16 +35,16 @@ def serve_range(partition: Partition | None, request: FetchRangeRequest) -> Fetc
         elif request.offset < min(request.end_offset, log.log_end_offset):
             response.records = _read(log, Offset(request.offset), Offset(min(request.end_offset, log.log_end_offset)))
     except LogCorruptError:
-        damaged = damage_at(log, request.offset)
+        damaged = log.damage_at(request.offset)
         response.next_offset = request.offset + 1 if damaged is None else damaged.end_offset
     except KafkaStorageError as error:
         return FetchRangeResponse(error_code=error.error_code)
     epoch, end_offset = log.end_offset_for_epoch(LeaderEpoch(request.epoch))
     response.epoch_end_offset = end_offset if epoch == request.epoch else NONE_ID
     if response.offset_gaps:
-        response.removed_below = compaction_marks(log).removed_below
-        response.cleaned_by, response.cleaned_by_epoch = compacted_end(log)
-    response.is_intact = not is_damaged(log) and log.failure is None
+        response.removed_below = log.compaction_marks.removed_below
+        response.cleaned_by, response.cleaned_by_epoch = log.compacted_end
+    response.is_intact = not log.is_damaged and log.failure is None
     return response
 
 

@@ -5,7 +5,6 @@ from typing import Protocol
 
 from ....proto.identifiers import Offset, TopicIdPartition
 from ...log.partition_log import PartitionLog
-from ...log.views.integrity import repairable_from
 from ..partition import Partition
 from .rule import Holds
 
@@ -26,7 +25,7 @@ def holds_of_log(log: PartitionLog, high_watermark: Offset) -> Holds:
     Retention stops before damaged records. Their age is unknown, and the other replicas would adopt the new start and
     delete their intact copies.
     """
-    return Holds(high_watermark, Offset(min(log.log_end_offset, repairable_from(log))))
+    return Holds(high_watermark, Offset(min(log.log_end_offset, log.repairable_from)))
 
 
 def holds_of_partition(partition: Partition, finished_below: Offset) -> Holds:

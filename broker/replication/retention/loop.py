@@ -25,7 +25,6 @@ from ....proto.identifiers import Offset
 from ....transport.cancellation import end_tasks
 from ...log.disks.log_dirs import LogDirs
 from ...log.segments.segment_age import SegmentAge
-from ...log.views.layout import segment_ages
 from ..leader_replica import LeaderReplica
 from ..partition import Partition
 from ..partitions import Partitions
@@ -132,7 +131,7 @@ class Retention:
         return start > partition.start_offset
 
     def _ages_on_disk(self, partition: Partition) -> Ages:
-        return Ages(segment_ages(partition.log), confirmed_wall_ms(self._clock))
+        return Ages(partition.log.segment_ages(), confirmed_wall_ms(self._clock))
 
     def _ages_of_tiers(self, partition: Partition) -> Ages:
         bucket = self._partitions.bucket_listener

@@ -22,7 +22,6 @@ from ....proto.identifiers import NONE_ID, BrokerEpoch, BrokerId
 from ....proto.replication_pb2 import ReplicaFetchRequest, ReplicaFetchResponse, ReplicaPartitionData, ReplicaPosition
 from ...log.errors import DiskFullError
 from ...log.storage.rolling import Rolling, UnpreparedAppend
-from ...log.views.compaction import compaction_marks
 from ..rules.follower import BackOff, Discard
 from ..rules.replication_quota import ReplicationQuota
 
@@ -222,7 +221,7 @@ def _fill(position: ReplicaPosition, partition: Partition) -> None:
     if partition.compaction.recopy_reason is not None:
         position.is_recopying = True
     if log.has_gaps:
-        marks = compaction_marks(log)
+        marks = log.compaction_marks
         position.clean_below = marks.clean_below
         if last_epoch is not None and marks.cleaned_by > log.log_end_offset and not _was_electable(partition):
             position.cleaned_by = marks.cleaned_by

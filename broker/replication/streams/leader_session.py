@@ -36,7 +36,6 @@ from ....proto.replication_pb2 import (
     ReplicaPosition,
 )
 from ...log.reading.deferred_reads import DeferredReads, ReadDeferred
-from ...log.views.compaction import compacted_end
 from ..rules.replication_quota import ReplicationQuota
 from .encoded_response import EncodedResponse
 from .gathering import BYTES_MIN, Gathering
@@ -580,7 +579,7 @@ class LeaderSession:
             return b""
         data.offset_gaps = log.has_gaps
         if data.offset_gaps:
-            data.cleaned_by, data.cleaned_by_epoch = compacted_end(log)
+            data.cleaned_by, data.cleaned_by_epoch = log.compacted_end
         try:
             return log.view(
                 position.fetch_offset,

@@ -6,9 +6,6 @@ from typing import TYPE_CHECKING, Final
 from ....proto.errors import ErrorCode
 from ....proto.identifiers import NONE_ID, BrokerId, LeaderEpoch, Offset
 from ....proto.replication_pb2 import EpochEndOffset, ReplicaPartitionData, ReplicaPosition
-from ...log.views.integrity import damaged_ranges
-from ...log.views.layout import earliest_epoch
-from ...log.views.log_start import deleted_below, deletion_due_ms
 from ..guard import first_batch_offset
 from ..leader_replica import LeaderReplica
 
@@ -38,8 +35,8 @@ class Position:
 def fill_log_start(data: ReplicaPartitionData, partition: Partition) -> None:
     log = partition.log
     data.log_start_offset = log.log_start_offset
-    data.explained_to = deleted_below(log)
-    data.due_ms = deletion_due_ms(log)
+    data.explained_to = log.deleted_below
+    data.due_ms = log.deletion_due_ms
 
 
 def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Position) -> ErrorCode | None:
@@ -69,7 +66,7 @@ def _skip_history(data: ReplicaPartitionData, partition: Partition, position: Po
 
 
 def _is_damaged_at(partition: Partition, offset: int) -> bool:
-    return any(damaged.first_offset <= offset < damaged.end_offset for damaged in damaged_ranges(partition.log))
+    return any(damaged.first_offset <= offset < damaged.end_offset for damaged in partition.log.damaged_ranges)
 
 
 def error_or_divergence(
@@ -104,7 +101,7 @@ def _may_have_diverged(partition: Partition, position: Position, broker_id: Brok
     That is possible if the follower's last epoch is older than all that the leader knows, and its position has not been
     accepted in this leader epoch yet. Its records may then never have been committed.
     """
-    earliest = earliest_epoch(partition.log)
+    earliest = partition.log.earliest_epoch
     leader = partition.leader
     follower = None if leader is None else leader.state.followers.get(broker_id)
     return (

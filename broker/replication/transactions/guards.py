@@ -28,7 +28,6 @@ from ....proto.errors import (
 from ....proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
 from ....proto.records.batch import RecordBatchHeader
 from ....proto.records.transaction_marker import TransactionMarker
-from ...log.views.producers import check_own_state, is_retry, open_transaction, producer_count, producer_entry
 from .verification import AddedPartition, ProducerTransaction, TransactionWriter
 
 if TYPE_CHECKING:
@@ -110,12 +109,12 @@ class TransactionGuards:
 
     def coordinator_epoch(self, producer_id: ProducerId) -> LeaderEpoch:
         """Returns the coordinator epoch of the producer's last marker in this partition; -1 if none is known."""
-        known = producer_entry(self._log, producer_id)
+        known = self._log.producer_entry(producer_id)
         return LeaderEpoch(-1 if known is None else known.coordinator_epoch)
 
     def is_joined(self, producer_id: ProducerId, producer_epoch: ProducerEpoch) -> bool:
         """Returns True if this producer may write in its transaction without another question."""
-        if open_transaction(self._log, producer_id) == producer_epoch:
+        if self._log.open_transaction(producer_id) == producer_epoch:
             return True
         if self._added.get(producer_id) == producer_epoch:
             return True
@@ -125,7 +124,7 @@ class TransactionGuards:
     def added(self, added: AddedPartition) -> None:
         """Notes that the coordinator has added the partition to a transaction. Ignored if that may have ended since."""
         producer_id = added.producer_id
-        known = producer_entry(self._log, added.producer_id)
+        known = self._log.producer_entry(added.producer_id)
         if known is None or known.epoch != added.producer_epoch or known.transaction_start is not None:
             return
         coordinator_epoch, decision = self._marked.get(producer_id, (None, 0))
@@ -150,18 +149,18 @@ class TransactionGuards:
             raise InvalidRecordError("the batch is transactional, but has no producer id")
         producer_id = ProducerId(header.producer_id)
         producer_epoch = ProducerEpoch(header.producer_epoch)
-        if open_transaction(self._log, producer_id) == producer_epoch:
+        if self._log.open_transaction(producer_id) == producer_epoch:
             return
         if is_own_state:
-            check_own_state(self._log, header)
+            self._log.check_own_state(header)
             if not self.is_joined(producer_id, producer_epoch):
                 raise InvalidTxnStateError("the transaction has ended in this partition")
         elif guard is None:
-            is_retry(self._log, header, is_first_leader)  # an old epoch is no question for the coordinator
+            self._log.is_retry(header, is_first_leader)  # an old epoch is no question for the coordinator
             if self._added.get(producer_id) != producer_epoch:
                 raise UnjoinedBatch(self, header)
         else:
-            is_retry(self._log, header, is_first_leader, 2 if guard.writer.transaction.adds_partitions else 1)
+            self._log.is_retry(header, is_first_leader, 2 if guard.writer.transaction.adds_partitions else 1)
             self._check_guard(header, guard)
 
     def _check_guard(self, header: RecordBatchHeader, guard: TransactionGuard) -> None:
@@ -194,12 +193,12 @@ class TransactionGuards:
             if len(self._marked) > _MARKED_MAX:
                 del self._marked[next(iter(self._marked))]
             if (
-                len(self._marked) > 2 * producer_count(self._log) + _MARKED_SPARE
+                len(self._marked) > 2 * self._log.producer_count + _MARKED_SPARE
             ):  # `added` ignores producers that the log forgot
                 self._marked = {
                     marked_id: last
                     for marked_id, last in self._marked.items()
-                    if producer_entry(self._log, marked_id) is not None
+                    if self._log.producer_entry(marked_id) is not None
                 }
         guard = self._standing.get(marker.producer_id)
         if guard is None:

@@ -270,7 +270,7 @@ MUTANTS: Final = (
             rewrite(
                 FollowerReplica,
                 "_must_copy_again",
-                ("not checks.is_electable and offset < compaction_marks(self._log).compacted_below", "False"),
+                ("not checks.is_electable and offset < self._log.compaction_marks.compacted_below", "False"),
             ),
         ),
         prefer=("unclean",),

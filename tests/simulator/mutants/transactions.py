@@ -191,7 +191,7 @@ MUTANTS: Final = (
         rewrite(
             TransactionGuards,
             "is_joined",
-            ("if open_transaction(self._log, producer_id) == producer_epoch:", "if True:"),
+            ("if self._log.open_transaction(producer_id) == producer_epoch:", "if True:"),
         ),
         rewrite(
             TransactionGuards,
@@ -344,7 +344,7 @@ MUTANTS: Final = (
         rewrite(
             TransactionGuards,
             "is_joined",
-            ("if open_transaction(self._log, producer_id) == producer_epoch:", "if True:"),
+            ("if self._log.open_transaction(producer_id) == producer_epoch:", "if True:"),
         ),
     ),
 )

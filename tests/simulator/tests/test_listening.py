@@ -5,7 +5,6 @@ from unittest.mock import ANY, MagicMock
 
 from harness.fake_file_system import FakeFileSystem
 from harness.log_builder import append, new_log
-from klamm.broker.log.views.layout import segment_ages
 from klamm.broker.replication.retention.loop import Ages, Retention
 from klamm.cluster.topic_config import TopicConfig
 from klamm.proto.identifiers import TopicIdPartition
@@ -30,7 +29,7 @@ def test_they_hear_that_retention_has_passed_records_before_it_deletes_them() ->
     _Logs(oracles, hooks)
     try:
         assert Process("broker-1", "host").run(
-            lambda: retention.expire_on_disk(partition, Ages(segment_ages(log), 30 * DAY_MS), 0)
+            lambda: retention.expire_on_disk(partition, Ages(log.segment_ages(), 30 * DAY_MS), 0)
         )
     finally:
         hooks.close()

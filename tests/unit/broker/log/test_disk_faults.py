@@ -13,7 +13,6 @@ from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment_scan
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -76,7 +75,7 @@ def test_an_index_that_went_bad_is_rebuilt_by_the_next_append(disk: FakeFileSyst
     for _ in range(10):
         append(log, b"new" * 20, timestamp=5_000)
     assert log.failure is None
-    assert offset_for_timestamp(log, 5_000) == (5_000, 10)
+    assert log.offset_for_timestamp(5_000) == (5_000, 10)
     again = reopened(disk)
     assert content(again) == content(log)
     assert content(again).startswith(before)
@@ -292,7 +291,7 @@ def test_indexes_that_end_before_their_segment_does_are_rebuilt(disk: FakeFileSy
         disk.files[path].data[:] = data
     again = reopened(disk, config, recovery_point=log.recovery_point)
     newest_of_old = timestamp - 1
-    assert offset_for_timestamp(again, newest_of_old) == (newest_of_old, again.recovery_point - 1)
+    assert again.offset_for_timestamp(newest_of_old) == (newest_of_old, again.recovery_point - 1)
 
 
 @pytest.mark.parametrize("closed", [False, True], ids=["running", "closed"])

@@ -14,7 +14,6 @@ from klamm.broker.log.formats.text_files import read_epochs
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments import segment as segment_module
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -316,10 +315,8 @@ def test_a_log_comes_back_on_a_full_disk(disk: FakeFileSystem, log: PartitionLog
         disk.crash()
         log = reopened(disk, clean=clean, recovery_point=log.log_end_offset if clean else 0)
         assert (log.failure, content(log)) == (None, before)
-        assert max_timestamp(
-            log,
-        ) == (2_000 + newest, newest)
-        assert offset_for_timestamp(log, 2_000 + newest - 1) == (2_000 + newest - 1, newest - 1)
+        assert log.max_timestamp() == (2_000 + newest, newest)
+        assert log.offset_for_timestamp(2_000 + newest - 1) == (2_000 + newest - 1, newest - 1)
         assert log.derived.epoch_cache.entries[-1].epoch == 3
     disk.capacity = None
     append(log, b"new", epoch=3)

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.broker.replication.retention.rule import Limits
 from klamm.proto.errors import KafkaStorageError, OffsetOutOfRangeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
@@ -223,7 +222,7 @@ class LogMachine(RuleBasedStateMachine):
             for batch in self.batches
             if batch[1] > self.start and (header := parse_header(batch[3])).max_timestamp >= timestamp
         ]
-        assert offset_for_timestamp(self.log, timestamp) == (expected[0] if expected else None)
+        assert self.log.offset_for_timestamp(timestamp) == (expected[0] if expected else None)
 
     def teardown(self) -> None:
         self.log.close()

@@ -13,7 +13,6 @@ from klamm.broker.log.formats.state_file import NO_GAPS, STATE_FILE, read_state
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, NO_PRODUCER
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import empty_batch, parse_header
@@ -162,12 +161,10 @@ def test_look_ups_by_time_in_a_log_with_gaps() -> None:
     assert disk.clean()
     left = records(disk.log)
     for timestamp in range(0, 420, 3):
-        found = offset_for_timestamp(disk.log, timestamp)
+        found = disk.log.offset_for_timestamp(timestamp)
         expected = next(((r.timestamp, r.offset) for r in left if r.timestamp >= timestamp), None)
         assert found == expected
-    assert max_timestamp(
-        disk.log,
-    ) == (391, left[-1].offset)
+    assert disk.log.max_timestamp() == (391, left[-1].offset)
 
 
 def test_the_newest_record_may_be_gone() -> None:
@@ -176,19 +173,13 @@ def test_the_newest_record_may_be_gone() -> None:
     append_keyed(disk.log, (b"key", b"from the future"), timestamp=900_000, producer_id=1, sequence=0)
     for index in range(40):
         append_keyed(disk.log, (b"key", b"%d" % index), timestamp=index)
-    assert max_timestamp(
-        disk.log,
-    ) == (900_000, 0)
+    assert disk.log.max_timestamp() == (900_000, 0)
     assert disk.clean()
-    assert max_timestamp(
-        disk.log,
-    ) == (39, 40)
-    assert offset_for_timestamp(disk.log, 40) is None
+    assert disk.log.max_timestamp() == (39, 40)
+    assert disk.log.offset_for_timestamp(40) is None
     for clean in (True, False):
         disk = disk.restarted(clean=clean)
-        assert max_timestamp(
-            disk.log,
-        ) == (39, 40)
+        assert disk.log.max_timestamp() == (39, 40)
 
 
 def test_a_gap_wider_than_a_segment_counts_begins_a_segment_of_its_own(disk: FakeFileSystem) -> None:

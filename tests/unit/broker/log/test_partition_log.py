@@ -15,7 +15,6 @@ from klamm.broker.log.folder.housekeeping import are_epochs_due
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import CorruptRecordError, OffsetOutOfRangeError, RecordListTooLargeError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 from klamm.proto.records.batch import batches, check_batch, parse_header
@@ -212,26 +211,22 @@ def test_offset_for_timestamp_finds_the_first_record_at_least_as_new(log: Partit
             now_ms=NOW_MS,
         )
     assert log.segment_count > 2
-    assert offset_for_timestamp(log, 0) == (0, 0)
-    assert offset_for_timestamp(log, 405) == (410, 13)
-    assert offset_for_timestamp(log, 421) == (500, 15)
-    assert offset_for_timestamp(log, 920) == (920, 29)
-    assert offset_for_timestamp(log, 921) is None
-    assert max_timestamp(
-        log,
-    ) == (920, 29)
+    assert log.offset_for_timestamp(0) == (0, 0)
+    assert log.offset_for_timestamp(405) == (410, 13)
+    assert log.offset_for_timestamp(421) == (500, 15)
+    assert log.offset_for_timestamp(920) == (920, 29)
+    assert log.offset_for_timestamp(921) is None
+    assert log.max_timestamp() == (920, 29)
     log.advance_log_start_to(Offset(14))
-    assert offset_for_timestamp(log, 0) == (420, 14)
+    assert log.offset_for_timestamp(0) == (420, 14)
 
 
 def test_offset_for_timestamp_needs_no_order_of_timestamps(log: PartitionLog) -> None:
     for timestamp in (500, 100, 900, 200, 300, 900, 50):
         append(log, b"v" * 50, timestamp=timestamp)
-    assert offset_for_timestamp(log, 501) == (900, 2)
-    assert offset_for_timestamp(log, 60) == (500, 0)
-    assert max_timestamp(
-        log,
-    ) == (900, 2)
+    assert log.offset_for_timestamp(501) == (900, 2)
+    assert log.offset_for_timestamp(60) == (500, 0)
+    assert log.max_timestamp() == (900, 2)
 
 
 @pytest.mark.parametrize("start", range(22))
@@ -245,12 +240,7 @@ def test_the_newest_record_is_one_that_was_not_deleted(log: PartitionLog, start:
     log.advance_log_start_to(Offset(start))
     left = [(timestamp, -offset) for offset, timestamp in enumerate(timestamps) if offset >= start]
     expected = (max(left)[0], -max(left)[1]) if left else None
-    assert (
-        max_timestamp(
-            log,
-        )
-        == expected
-    )
+    assert log.max_timestamp() == expected
 
 
 @pytest.mark.parametrize("compression", [1, 2, 3, 4])
@@ -260,17 +250,12 @@ def test_offset_for_timestamp_reads_compressed_batches(log: PartitionLog, compre
         leader_epoch=LeaderEpoch(0),
         now_ms=NOW_MS,
     )
-    assert offset_for_timestamp(log, 15) == (20, 1)
+    assert log.offset_for_timestamp(15) == (20, 1)
 
 
 def test_an_empty_log_has_no_timestamps(log: PartitionLog) -> None:
-    assert offset_for_timestamp(log, 0) is None
-    assert (
-        max_timestamp(
-            log,
-        )
-        is None
-    )
+    assert log.offset_for_timestamp(0) is None
+    assert log.max_timestamp() is None
 
 
 def test_segments_roll_by_size_time_and_index(disk: FakeFileSystem) -> None:
@@ -327,10 +312,8 @@ def test_close_and_reopen_keep_everything(disk: FakeFileSystem, log: PartitionLo
     assert again.derived.epoch_cache.entries == log.derived.epoch_cache.entries
     assert again.derived.producers.encode() == states
     assert again.recovery_point == 25
-    assert offset_for_timestamp(again, 17) == (17, 17)
-    assert max_timestamp(
-        again,
-    ) == (24, 24)
+    assert again.offset_for_timestamp(17) == (17, 17)
+    assert again.max_timestamp() == (24, 24)
     append(again, b"more", producer_id=9, base_sequence=25, epoch=2)
     assert content(again).startswith(before)
 
@@ -400,7 +383,7 @@ def test_who_reads_a_long_log_leaves_no_indexes_in_memory(disk: FakeFileSystem, 
     assert len(offsets(content(log))) == log.log_end_offset
     assert 1 < loaded(log) <= 5
     for offset in range(log.log_end_offset - 1):
-        assert offset_for_timestamp(log, 1_000 + offset) == (1_000 + offset, offset)
+        assert log.offset_for_timestamp(1_000 + offset) == (1_000 + offset, offset)
     assert loaded(log) <= 5
     log.truncate_to(Offset(log.segments.active.base_offset - 1))  # the segment that was read last is the active one now
     for offset in range(20):

@@ -11,7 +11,6 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.producers import open_transactions, producer_state
 from klamm.broker.log.producers.open_transactions import OpenTransactions
 from klamm.broker.log.producers.producer_state import ANY_PRODUCER, ProducerStates
-from klamm.broker.log.views.producers import open_transaction
 from klamm.proto.errors import (
     InvalidProducerEpochError,
     InvalidTxnStateError,
@@ -33,7 +32,7 @@ def stable(log: PartitionLog, high_watermark: int | None = None) -> int:
 
 
 def open_epoch(log: PartitionLog, producer_id: int = 7) -> int | None:
-    return open_transaction(log, ProducerId(producer_id))
+    return log.open_transaction(ProducerId(producer_id))
 
 
 # -- markers

@@ -15,7 +15,6 @@ from harness.record_batches import record_batch
 from harness.retention import apply_retention
 from klamm.broker.bucket.downloading import BROKER
 from klamm.broker.log.segments.batch_time import STEP_RECORDS
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.broker.replication.batches import batch_search
 from klamm.broker.replication.batches.prepared_batch import IN_LINE_BYTES_MAX, IN_LINE_RECORDS_MAX
 from klamm.broker.replication.offset_lookup import OffsetLookup
@@ -91,11 +90,9 @@ def test_large_batches_are_searched_aside_and_give_the_same(tmp_path: Path, asid
         ):
             aside.clear()
             outcome = await broker.replica_manager.list_offset(T, timestamp, None)
-            at_once = max_timestamp(
-                replica(broker).log,
-            )
+            at_once = replica(broker).log.max_timestamp()
             if timestamp != MAX_TIMESTAMP:
-                at_once = offset_for_timestamp(replica(broker).log, timestamp)
+                at_once = replica(broker).log.offset_for_timestamp(timestamp)
             assert (outcome.error, outcome.offset, aside) == (ErrorCode.NONE, offset, searched)
             assert at_once == (None if offset is None else (outcome.timestamp, offset))
 

@@ -10,7 +10,6 @@ from unittest.mock import AsyncMock, patch
 import pytest
 from harness.kafka_listener import soon
 from harness.share_leader import GROUP, ShareLeader, with_share_leader
-from klamm.broker.log.views.integrity import unrepairable_ranges
 from klamm.broker.monitoring.share_metrics import share_families
 from klamm.broker.replication.partition import Partition
 from klamm.broker.shares import leased_state
@@ -271,7 +270,7 @@ async def test_a_damaged_batch_is_an_error_and_is_not_skipped(it: ShareLeader) -
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.KAFKA_STORAGE_ERROR)]  # this read finds it
     replica = it.broker.replica_manager.partitions.get("t", 0)
     it.broker.replica_manager.repairs.damage_found(replica)  # this broker runs no background work that would tell
-    await soon(lambda: unrepairable_ranges(replica.log))
+    await soon(lambda: replica.log.unrepairable_ranges)
     member.close()
     member = it.member("b")
     assert await take(member) == [Acquisition(it.partition(), ErrorCode.CORRUPT_MESSAGE)]

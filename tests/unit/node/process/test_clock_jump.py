@@ -10,7 +10,6 @@ from harness.retention import apply_retention
 from klamm.broker.log.folder.manager import LogManager
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.broker.replication.retention.rule import Limits
 from klamm.controller.decisions.state import ControllerState, apply
 from klamm.proto.command_pb2 import (
@@ -75,9 +74,9 @@ async def test_a_clock_set_back_an_hour_changes_no_order_and_loses_nothing(tmp_p
     assert apply_retention(log, clock.wall_ms(), log.log_end_offset, LIMITS) == 0
     # A search by time finds the first offset at or after it, whatever the later records say.
     for offset, timestamp in (placed[3], placed[11]):
-        assert offset_for_timestamp(log, timestamp) == (timestamp, offset)
-    assert offset_for_timestamp(log, placed[0][1] - HOUR_MS) == (placed[0][1], 0)
-    assert max_timestamp(log) == (placed[11][1], 11)
+        assert log.offset_for_timestamp(timestamp) == (timestamp, offset)
+    assert log.offset_for_timestamp(placed[0][1] - HOUR_MS) == (placed[0][1], 0)
+    assert log.max_timestamp() == (placed[11][1], 11)
     await manager.shutdown(clean=clean)
 
     clock.jump(-HOUR_MS)

@@ -7,7 +7,6 @@ import pytest
 from harness.kafka_client import produce_one
 from harness.kafka_listener import OneBroker, one_broker, run_as_a_broker_does
 from harness.strange_batches import COMPACTED, INVALID_RECORD, INVALID_TIMESTAMP, NONE, STRANGE, batch, record
-from klamm.broker.log.views.timestamps import max_timestamp
 from klamm.proto.identifiers import Offset, TopicPartition
 from klamm.proto.records.batch import batches, check_batch, parse_header
 from klamm.proto.records.compression import records_of
@@ -58,9 +57,7 @@ def test_a_record_is_found_by_its_time_wherever_it_is_in_its_batch(tmp_path: Pat
             assert (found.offset, found.timestamp) == (1, now_ms + 20)
             replica = broker.replica_manager.partitions.get("topic", 0)
             assert replica is not None
-            assert max_timestamp(
-                replica.log,
-            ) == (now_ms + 20, 1)
+            assert replica.log.max_timestamp() == (now_ms + 20, 1)
 
     run_as_a_broker_does(main())
 

@@ -13,7 +13,6 @@ from harness.several_disks import KEY, NAME, filled, opened, places, registered,
 from harness.virtual_loop import run_virtual
 from klamm.broker.log.disks.replaced_logs import note_replaced
 from klamm.broker.log.errors import DirectoryFailedError, LogDirectoryError
-from klamm.broker.log.views.integrity import missing_up_to
 from klamm.proto.controller_pb2 import DISK_FULL
 from klamm.proto.errors import ErrorCode, KafkaStorageError
 from klamm.proto.identifiers import Offset, TopicPartition
@@ -152,7 +151,7 @@ def test_the_checkpoint_follows_a_folder_that_was_moved_by_hand() -> None:
     last = max(path for path in crashed.files if path.startswith("/b/t-0/") and path.endswith(".log"))
     crashed.overwrite(last, None)
     dirs = opened(crashed)
-    assert (dirs.previous_broker_epoch, missing_up_to(dirs.logs[KEY])) == (None, 12)
+    assert (dirs.previous_broker_epoch, dirs.logs[KEY].missing_up_to) == (None, 12)
 
 
 @pytest.mark.rules("19")

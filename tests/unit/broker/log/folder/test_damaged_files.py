@@ -25,8 +25,6 @@ from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.segments.segment_summary import read_summary
 from klamm.broker.log.segments.segment_swap import SegmentSwap
 from klamm.broker.log.upkeep.scrub import check_small_files, scrub_log
-from klamm.broker.log.views.integrity import missing_up_to
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.identifiers import BrokerEpoch, BrokerId, Offset, TopicIdPartition, TopicPartition
 from klamm.proto.records.batch import HEADER_SIZE, batches
@@ -112,7 +110,7 @@ def served(manager: LogManager) -> list[object]:
             bool(log.damage),
         ]
         seen += [log.aborted_transactions(start, end_offset), log.last_stable_offset(end_offset)]
-        seen += [[offset_for_timestamp(log, 2_000 + number) for number in range(10)]]
+        seen += [[log.offset_for_timestamp(2_000 + number) for number in range(10)]]
         seen += [[segment.largest for segment in log.segments]]
         seen += [
             [
@@ -396,7 +394,7 @@ def test_a_short_middle_segment_keeps_its_aborted_transactions(stop: str) -> Non
     log = opened(disk).logs[KEY]
     assert ranges(log) == [(found[-1][0], base_of(following))]
     assert (log.damage.aborts_unknown, log.damage.producers_unknown_from) == (None, None)
-    assert len(log.derived.aborted) == len(intact.aborted)
+    assert len(log.derived.aborted) == len(intact.derived.aborted)
 
 
 @pytest.mark.parametrize("stop", STOPS)
@@ -689,7 +687,7 @@ def test_an_old_checkpoint_of_high_watermarks_hides_no_loss() -> None:
     disk, path, size = with_unsynced_batches("rebooted", committed=6)
     disk.overwrite(path, disk.contents()[path][: 3 * size])
     disk.overwrite("/data/replication-offset-checkpoint", b"0\n1\nt 0 1\n")
-    assert missing_up_to(opened(disk).logs[KEY]) == 6
+    assert opened(disk).logs[KEY].missing_up_to == 6
 
 
 @pytest.mark.rules("40")

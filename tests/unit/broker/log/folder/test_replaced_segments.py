@@ -13,7 +13,6 @@ from klamm.broker.log.upkeep.log_repair import LogRepair
 from klamm.broker.log.upkeep.repair_piece import Piece
 from klamm.broker.log.upkeep.scrub import scrub_log
 from klamm.broker.log.views.digest import LogDigest
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.digest_pb2 import DigestReplicaRequest
 from klamm.proto.identifiers import Offset
 
@@ -98,7 +97,7 @@ def test_no_read_serves_an_older_version_with_the_same_first_batch() -> None:
 
 def look_up_time(folder: Folder) -> None:
     with suppress(LogCorruptError):
-        assert offset_for_timestamp(folder.log(), 1_003) == (1_003, 2)
+        assert folder.log().offset_for_timestamp(1_003) == (1_003, 2)
 
 
 def compact(folder: Folder) -> None:

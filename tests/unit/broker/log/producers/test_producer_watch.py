@@ -4,13 +4,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from harness.fake_clock import FakeClock
-from harness.record_batches import record_batch
-from klamm.broker.log.producers.producer_state import ProducerStates
 from klamm.broker.monitoring.producer_watch import PRODUCER_BYTES, ProducerWatch
 from klamm.node.problems import Problems
 from klamm.proto.identifiers import TopicPartition
 from klamm.proto.problems import is_fault
-from klamm.proto.records.batch import batches
 
 
 class Broker:
@@ -22,12 +19,8 @@ class Broker:
         self.watch = ProducerWatch(lambda: [self.manager], lambda: 4 * 20 * PRODUCER_BYTES)
 
     def add_log(self, topic: str, partition: int, producer_count: int) -> None:
-        states = ProducerStates()
-        for producer_id in range(producer_count):
-            ((_, header),) = batches(record_batch([b"x"], producer_id=producer_id, producer_epoch=0, base_sequence=0))
-            states.record(header, producer_id, 0)
         name = TopicPartition(topic, partition)
-        self.manager.logs[name] = SimpleNamespace(topic_partition=name, producers=SimpleNamespace(states=states))
+        self.manager.logs[name] = SimpleNamespace(topic_partition=name, producer_count=producer_count)
 
     def reported_topics(self) -> list[str]:
         self.problems.update(self, self.watch.check())

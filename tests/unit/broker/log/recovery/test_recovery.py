@@ -11,7 +11,6 @@ from harness.log_directory import listen
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.views.timestamps import max_timestamp, offset_for_timestamp
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, Offset
 
@@ -251,9 +250,7 @@ def test_what_lies_behind_a_damaged_batch_can_still_be_read(byte: int) -> None:
                 assert offsets(log.read(Offset(39), max_bytes=1, end_offset=Offset(40))) == [(39, 40)]
                 with pytest.raises(LogCorruptError):
                     log.read(Offset(damaged), max_bytes=1, end_offset=Offset(40))
-                assert max_timestamp(
-                    log,
-                ) == (1_039, 39)
+                assert log.max_timestamp() == (1_039, 39)
             log.close()
 
 
@@ -314,7 +311,7 @@ def test_indexes_are_rebuilt(clean: bool, suffix: str, damage: str) -> None:
     assert content(again) == before
     for number in range(40):
         assert again.read(Offset(number), max_bytes=1, end_offset=Offset(40))
-        assert offset_for_timestamp(again, number * 10 - 5) == (number * 10, number)
+        assert again.offset_for_timestamp(number * 10 - 5) == (number * 10, number)
     append(again, b"more")
     assert content(again).startswith(before)
 
@@ -371,14 +368,8 @@ def test_indexes_that_go_bad_under_a_running_broker_are_rebuilt(suffix: str) -> 
     intact, log, _ = _indexed_log()
     before = content(log)
     for look in (
-        lambda log: offset_for_timestamp(log, 1_020) == (1_020, 20),
-        lambda log: (
-            log.advance_log_start_to(Offset(39))
-            and max_timestamp(
-                log,
-            )
-            == (1_039, 39)
-        ),
+        lambda log: log.offset_for_timestamp(1_020) == (1_020, 20),
+        lambda log: log.advance_log_start_to(Offset(39)) and log.max_timestamp() == (1_039, 39),
         lambda log: log.truncate_to(Offset(20)) or (log.log_end_offset == 20 and before.startswith(content(log))),
     ):
         disk = intact.copy()
@@ -405,7 +396,7 @@ def test_an_old_index_that_was_rebuilt_has_the_newest_record() -> None:
     assert log.read(Offset(5), max_bytes=1, end_offset=log.log_end_offset)
     log.close()
     log = reopened(disk, config, clean=True, recovery_point=log.log_end_offset)
-    assert offset_for_timestamp(log, newest[0]) == newest
+    assert log.offset_for_timestamp(newest[0]) == newest
 
 
 def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -424,7 +415,7 @@ def test_a_flipped_bit_in_an_offset_index_misleads_nobody(monkeypatch: pytest.Mo
         disk.flip_bit(f"{DIRECTORY}/{0:020d}.index", 8 * byte + 7)
         log = reopened(disk, INDEXED, clean=True, recovery_point=40)
         for number in range(0, 40, 3):
-            assert offset_for_timestamp(log, 1_000 + number) == (1_000 + number, number)
+            assert log.offset_for_timestamp(1_000 + number) == (1_000 + number, number)
         log.truncate_to(Offset(25))
         assert offsets(content(log))[-1] == (24, 25)
 

@@ -13,8 +13,6 @@ from harness.log_builder import DIRECTORY, append, content, end, new_log, reopen
 from klamm.broker.log.errors import LogCorruptError
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
-from klamm.broker.log.views.producers import open_transaction
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.identifiers import Offset
 
 pytestmark = [pytest.mark.job("slow"), pytest.mark.rules("18", "40")]
@@ -44,7 +42,7 @@ def fill(log: PartitionLog, count: int, epoch: int = 0, timestamp: int = 1_000) 
     """Appends plain batches, and transactions of which every second one is aborted. The last one stays open."""
     for number in range(count):
         producer_id = log.log_end_offset // 10
-        is_open = open_transaction(log, producer_id) is not None  # type: ignore[arg-type]
+        is_open = log.open_transaction(producer_id) is not None  # type: ignore[arg-type]
         if log.log_end_offset % 10 == 2:
             write(log, producer_id, b"in a transaction", leader_epoch=epoch)
         elif log.log_end_offset % 10 == 1 and producer_id and not is_open:
@@ -71,7 +69,7 @@ def described(log: PartitionLog) -> list[Any]:
         log.derived.aborted.markers(Offset(0), log.log_end_offset),
         [bytes(segment.offset_index.loaded) for segment in log.segments],
         [segment.largest for segment in log.segments],
-        [offset_for_timestamp(log, timestamp) for timestamp in range(890, 1_060, 9)],
+        [log.offset_for_timestamp(timestamp) for timestamp in range(890, 1_060, 9)],
     ]
 
 

@@ -10,7 +10,6 @@ from harness.record_batches import record_batch
 from klamm.broker.log.log_config import LogConfig
 from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.scrub import check_small_files
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.proto.identifiers import Offset
 
 CONFIG = LogConfig(index_interval_bytes=1)  # every batch but the first gets an entry
@@ -57,7 +56,7 @@ def look_up(log: PartitionLog, offset: int) -> None:
     """Finds a record by its offset and by its timestamp, as a new reader does."""
     log.reader.forget_positions()
     assert offsets(log.read(Offset(offset), max_bytes=1, end_offset=log.log_end_offset)) == [(offset, offset + 1)]
-    assert offset_for_timestamp(log, offset) == (offset, offset)
+    assert log.offset_for_timestamp(offset) == (offset, offset)
 
 
 def assert_complete_after_restart(log: PartitionLog, disk: FakeFileSystem) -> None:

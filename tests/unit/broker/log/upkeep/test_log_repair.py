@@ -19,7 +19,6 @@ from klamm.broker.log.partition_log import PartitionLog
 from klamm.broker.log.upkeep.log_repair import LogRepair
 from klamm.broker.log.upkeep.repair_piece import PeerLog, checked_piece, empty_piece, epochs_with
 from klamm.broker.log.upkeep.scrub import scrub_log
-from klamm.broker.log.views.timestamps import offset_for_timestamp
 from klamm.broker.replication.retention.rule import Limits
 from klamm.node.process.file_system import write_file_atomically
 from klamm.proto.errors import CorruptRecordError, KafkaStorageError
@@ -122,7 +121,7 @@ def test_the_rest_is_served_and_the_range_is_repaired(harm: str, number: int, ma
     log.close()
     again = _reopened(disk)
     assert content(again) == content(peer) and not _scrub(again)
-    assert [offset_for_timestamp(again, 1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
+    assert [again.offset_for_timestamp(1_000 + n) for n in range(COUNT)] == [(1_000 + n, 2 * n) for n in range(COUNT)]
 
 
 @pytest.mark.rules("39")

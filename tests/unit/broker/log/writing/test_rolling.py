@@ -20,7 +20,6 @@ from klamm.broker.log.producers import producer_entry
 from klamm.broker.log.recovery.open_log import create_log
 from klamm.broker.log.segments.descriptor_pool import DescriptorPool
 from klamm.broker.log.storage.rolling import Rolling, UnpreparedAppend
-from klamm.broker.log.views.producers import open_transaction
 from klamm.node.process.file_system import RealFileSystem
 from klamm.proto.errors import KafkaStorageError
 from klamm.proto.identifiers import LeaderEpoch, ProducerEpoch, ProducerId
@@ -140,7 +139,7 @@ def test_a_snapshot_has_the_changes_made_while_it_was_drafted(monkeypatch: pytes
     def change(producer_id: int) -> None:
         entry = states.get(producer_id)
         sequence = entry.batches[-1].last_sequence + 1 if entry is not None and entry.batches else 0
-        if open_transaction(log, producer_id) is not None or random.random() < 0.1:  # type: ignore[arg-type]
+        if log.open_transaction(producer_id) is not None or random.random() < 0.1:  # type: ignore[arg-type]
             end(log, producer_id)
         elif entry is not None and random.random() < 0.3:
             states.forget(producer_id)

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 from harness.virtual_loop import VirtualLoop, run_virtual
-from klamm.broker.log.views.producers import open_transaction
 from klamm.broker.replication.batches import batch_preparation
 from klamm.broker.replication.partition_request import PartitionProduce
 from klamm.broker.replication.transactions.joins import RESPONSE_TIMEOUT_SECONDS
@@ -378,7 +377,7 @@ def test_a_late_marker_of_protocol_1_does_not_end_the_next_transaction() -> None
             assert await mark(late, commits=False) is ErrorCode.NONE
         outdated = cluster.mark(1, epoch=0, version=1, coordinator_epoch=2, decision=99)
         assert await outdated is ErrorCode.TRANSACTION_COORDINATOR_FENCED
-        assert open_transaction(cluster.replica(1).log, ProducerId(7)) == 0
+        assert cluster.replica(1).log.open_transaction(ProducerId(7)) == 0
         assert cluster.replica(1).log.log_end_offset == 3
         assert await mark(11) is ErrorCode.NONE
         assert cluster.replica(1).last_stable_offset == 4
@@ -468,7 +467,7 @@ def test_a_marker_that_was_meant_for_an_earlier_leadership_of_the_broker_is_refu
         assert (await cluster.send(1, 1, transaction=V1)).base_offset == 2
         late = cluster.mark(1, epoch=0, version=1, decision=10, leader_epoch=meant)
         assert await late is ErrorCode.FENCED_LEADER_EPOCH
-        assert open_transaction(cluster.replica(1).log, ProducerId(7)) == 0
+        assert cluster.replica(1).log.open_transaction(ProducerId(7)) == 0
         now = cluster.partition("t", 0).leader_epoch
         assert await cluster.mark(1, epoch=0, version=1, decision=11, leader_epoch=now) is ErrorCode.NONE
 

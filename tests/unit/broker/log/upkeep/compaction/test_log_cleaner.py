@@ -30,7 +30,6 @@ from klamm.broker.log.producers.producer_state import ANY_PRODUCER
 from klamm.broker.log.storage.log_events import LogCompacted, LogEvent
 from klamm.broker.log.upkeep.compaction.cleanable import Cleanable
 from klamm.broker.log.upkeep.compaction.offset_map import BYTES_PER_KEY
-from klamm.broker.log.views.timestamps import max_timestamp
 from klamm.broker.replication.retention.rule import Limits
 from klamm.cluster.topic_config import TopicConfig
 from klamm.node.clocks.confirmed_clock import SETTLE_MS_MIN, ConfirmedClock
@@ -181,9 +180,7 @@ def check_invariants(log: PartitionLog) -> None:
         assert check_batch(data).last_offset >= offset
         assert len(list(batches(data))) == 1
     newest = max((record.timestamp for record in records(log)), default=None)
-    found = max_timestamp(
-        log,
-    )
+    found = log.max_timestamp()
     assert (None if found is None else found[0]) == newest
 
 
