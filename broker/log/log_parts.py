@@ -42,7 +42,6 @@ class LogParts(NamedTuple):
     snapshots: ProducerSnapshots
     aborted: AbortedTransactions
     start: LogStart
-    log_end_offset: Offset
     recovery_point: Offset
     state: LogState
     shortening: Shortening | None = None

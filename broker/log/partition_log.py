@@ -40,7 +40,6 @@ from .segments.segment_search import locate
 from .storage.compaction_marks import CompactionMarks
 from .storage.compaction_progress import CompactionProgress
 from .storage.disk_gauge import DiskGauge
-from .storage.log_offsets import LogOffsets
 from .storage.log_storage import LogStorage
 from .storage.rolling import Rolling
 from .syncer import Syncer, Then
@@ -63,7 +62,6 @@ class PartitionLog:
 
         self.storage: Final = storage
         self.start: Final = parts.start
-        self.offsets: Final = LogOffsets(parts.log_end_offset)
         self.segments: Final = parts.segments
         self.state: Final = parts.state
         self._build_parts(parts)
@@ -75,25 +73,22 @@ class PartitionLog:
 
     def _build_parts(self, parts: LogParts) -> None:
         """Creates the other parts. Each one knows only those before it."""
-        storage, offsets, segments, state = self.storage, self.offsets, self.segments, self.state
+        storage, segments, state = self.storage, self.segments, self.state
         start, epoch_cache, aborted = parts.start, parts.epoch_cache, parts.aborted
         self.compaction = CompactionProgress(storage, state, epoch_cache)
-        self.damage = LogDamage(storage, segments, epoch_cache, state, start, offsets)
+        self.damage = LogDamage(storage, segments, epoch_cache, state, start)
         self.lost_files = LostFiles(storage, segments, self.damage, start, state)
         self.summaries = Summaries(storage, segments, epoch_cache, aborted, parts.snapshots, state, self.damage)
         self.reader = LogReader(storage, segments, epoch_cache, state, self.damage)
-        self.unsynced = Unsynced(
-            storage, start, offsets, segments, aborted, state, self.lost_files, parts.recovery_point
-        )
-        self.derived = DerivedState(parts, storage, offsets, self.damage, self.summaries, self.unsynced)
+        self.unsynced = Unsynced(storage, start, segments, aborted, state, self.lost_files, parts.recovery_point)
+        self.derived = DerivedState(parts, storage, self.damage, self.summaries, self.unsynced)
         start.log_opened(segments.base_offset)
-        self.checkpointed = CheckpointedLog(start, offsets, self.unsynced, state, epoch_cache, self.compaction)
+        self.checkpointed = CheckpointedLog(start, segments, self.unsynced, state, epoch_cache, self.compaction)
         self.checkpoint = LogCheckpoint(self.checkpointed)
         self.inactive_segments = InactiveSegments(storage, segments, self.reader, self.derived, state)
         self.roller = SegmentRoller(storage, segments, self.derived, self.summaries, self.unsynced, self.lost_files)
         self._writer = BatchWriter(
             storage=storage,
-            offsets=offsets,
             segments=segments,
             roller=self.roller,
             reader=self.reader,
@@ -106,7 +101,6 @@ class PartitionLog:
         self._truncation = Truncation(
             storage=storage,
             start=start,
-            offsets=offsets,
             segments=segments,
             inactive_segments=self.inactive_segments,
             roller=self.roller,
@@ -123,7 +117,7 @@ class PartitionLog:
 
     @override
     def __repr__(self) -> str:
-        return f"PartitionLog({self.topic_partition}, {self.start.offset}..{self.offsets.end})"
+        return f"PartitionLog({self.topic_partition}, {self.start.offset}..{self.segments.end_offset})"
 
     @property
     def topic_id(self) -> TopicId:
@@ -135,17 +129,17 @@ class PartitionLog:
 
     @property
     def log_end_offset(self) -> Offset:
-        return self.offsets.end
+        return self.segments.end_offset
 
     @property
     def recovery_point(self) -> Offset:
         """The offset below which everything is known to be on disk."""
-        return self.checkpointed.recovery_point
+        return self.unsynced.synced_below
 
     @property
     def truncations(self) -> int:
         """Changes whenever batches are removed from the end or replaced."""
-        return self.offsets.truncations
+        return self.segments.truncations
 
     @property
     def has_gaps(self) -> bool:
@@ -273,7 +267,7 @@ class PartitionLog:
             raise RecordListTooLargeError(
                 f"the record batch has {size} bytes, but segment.bytes is {self.config.segment_bytes}"
             )
-        base_offset, config = self.offsets.end, self.config
+        base_offset, config = self.segments.end_offset, self.config
         rolled = True  # perhaps, if the write fails
         try:
             rolled = self._writer.write_batch(batch, header, leader_epoch, config, now_ms, log_append_time, rolling)
@@ -281,7 +275,9 @@ class PartitionLog:
             if rolled:
                 self._sync_if_due()
         self.disk.note_written(size)
-        return AppendedBatch(base_offset, Offset(self.offsets.end - 1), False, now_ms if log_append_time else None)
+        return AppendedBatch(
+            base_offset, Offset(self.segments.end_offset - 1), False, now_ms if log_append_time else None
+        )
 
     def append_marker(
         self,
@@ -303,7 +299,7 @@ class PartitionLog:
         if self.damage.producers_unknown_from is not None:
             raise self.damage.state_error()
         if self.derived.producers.check_marker(marker, transaction_version):
-            last_offset = Offset(self.offsets.end - 1)
+            last_offset = Offset(self.segments.end_offset - 1)
             return AppendedBatch(last_offset, last_offset, True, None)
         appended = self.append_as_leader(
             encode_marker(marker, now_ms), leader_epoch=leader_epoch, now_ms=now_ms, rolling=rolling
@@ -338,17 +334,17 @@ class PartitionLog:
         """
         if self.storage.failure is not None:
             raise self.storage.failed()
-        epoch = self.derived.epoch_cache.epoch_for_offset(self.offsets.end - 1) or 0
+        epoch = self.derived.epoch_cache.epoch_for_offset(self.segments.end_offset - 1) or 0
         try:
-            is_empty = self.segments.is_empty or self.start.offset == self.offsets.end
-            end_of_log = LogEnd(self.offsets.end, epoch, is_empty)
+            is_empty = self.segments.is_empty or self.start.offset == self.segments.end_offset
+            end_of_log = LogEnd(self.segments.end_offset, epoch, is_empty)
             headers, has_gap = checked_headers(records, end_of_log, gaps=gaps)
         except CorruptRecordError as error:
             raise CorruptRecordError(f"{self.topic_partition}: {error}") from error
         if not headers:
             return
         log_start_offset = self.start.offset
-        restarts = headers[0].base_offset < self.offsets.end
+        restarts = headers[0].base_offset < self.segments.end_offset
         if restarts:
             # The log is still empty and begins in the middle of this batch, because the leader's log start is there.
             self.truncate_fully_and_start_at(Offset(headers[0].base_offset))
@@ -368,7 +364,7 @@ class PartitionLog:
                 self._sync_if_due()
             # Restore the log start, which may lie inside the first batch. If the append failed, it must not pass the
             # log end.
-            self.start.move_to(min(log_start_offset, self.offsets.end))
+            self.start.move_to(min(log_start_offset, self.segments.end_offset))
             if headers[0].base_offset < log_start_offset:
                 self.derived.start_advanced()
         if restarts:
@@ -382,7 +378,7 @@ class PartitionLog:
         if self.segments.active.size:
             try:
                 self.reader.load_index_tails(self.segments.active)
-                self.roller.begin_segment(self.offsets.end, self.config, now_ms)
+                self.roller.begin_segment(self.segments.end_offset, self.config, now_ms)
             except (OSError, CorruptFileError) as error:
                 raise self.lost_files.error("cannot begin a new segment", error) from error
             self.sync()
@@ -505,7 +501,7 @@ class PartitionLog:
 
     def end_offset_for_epoch(self, epoch: LeaderEpoch) -> tuple[LeaderEpoch | None, Offset]:
         """Returns the largest known epoch up to `epoch`, and its end offset; see `EpochCache.end_offset_for`."""
-        return self.derived.epoch_cache.end_offset_for(epoch, self.offsets.end)
+        return self.derived.epoch_cache.end_offset_for(epoch, self.segments.end_offset)
 
     # -- read
 
@@ -537,11 +533,11 @@ class PartitionLog:
         :raises LogCorruptError: `offset` is in a damaged range. (Intact batches before one are returned.)
         :raises KafkaStorageError: the disk failed.
         """
-        if not self.start.offset <= offset <= self.offsets.end:
+        if not self.start.offset <= offset <= self.segments.end_offset:
             raise OffsetOutOfRangeError(
-                f"{self.topic_partition}: offset {offset} is not in {self.start.offset}..{self.offsets.end}"
+                f"{self.topic_partition}: offset {offset} is not in {self.start.offset}..{self.segments.end_offset}"
             )
-        if offset >= end_offset or offset == self.offsets.end:
+        if offset >= end_offset or offset == self.segments.end_offset:
             return b""
         try:
             return self.reader.read(
@@ -549,7 +545,7 @@ class PartitionLog:
                 max_bytes,
                 end_offset,
                 min_one_batch,
-                log_end_offset=self.offsets.end,
+                log_end_offset=self.segments.end_offset,
                 large_bytes_max=large_bytes_max,
                 reads=reads,
             )
@@ -565,7 +561,7 @@ class PartitionLog:
         """
         try:
             return self.reader.offset_for_timestamp(
-                timestamp_ms, max(Offset(start), self.start.offset), self.offsets.end, find_first
+                timestamp_ms, max(Offset(start), self.start.offset), self.segments.end_offset, find_first
             )
         except OSError as error:
             raise self.lost_files.error("look-up by timestamp failed", error) from error
@@ -576,7 +572,9 @@ class PartitionLog:
         :raises LogCorruptError, KafkaStorageError: as `view`.
         """
         try:
-            return self.reader.newest_record(max(Offset(start), self.start.offset), self.offsets.end, find_first)
+            return self.reader.newest_record(
+                max(Offset(start), self.start.offset), self.segments.end_offset, find_first
+            )
         except OSError as error:
             raise self.lost_files.error("look-up by timestamp failed", error) from error
 
@@ -778,8 +776,10 @@ class PartitionLog:
         :raises OffsetOutOfRangeError: `offset` is past the log end.
         :raises KafkaStorageError: the log start had to be written, and the disk failed.
         """
-        if offset > self.offsets.end:
-            raise OffsetOutOfRangeError(f"{self.topic_partition}: log start {offset} would pass {self.offsets.end}")
+        if offset > self.segments.end_offset:
+            raise OffsetOutOfRangeError(
+                f"{self.topic_partition}: log start {offset} would pass {self.segments.end_offset}"
+            )
         moves = offset > self.start.offset
         if moves:
             self.start.move_to(offset)
@@ -818,12 +818,12 @@ class PartitionLog:
     @property
     def owes_flush(self) -> bool:
         """True if flush.messages requires a sync before the newest records are acknowledged or served."""
-        return self.offsets.end >= self.unsynced.flush_at
+        return self.segments.end_offset >= self.unsynced.flush_at
 
     @property
     def owes_sync(self) -> bool:
         """True if the newest records or a new log start must be synced before they are acknowledged."""
-        return self.offsets.end >= self.unsynced.flush_at or self.unsynced.owes_start
+        return self.segments.end_offset >= self.unsynced.flush_at or self.unsynced.owes_start
 
     def sync(self, then: Then | None = None) -> None:
         """Has what is due synced in the background; see `Syncer.sync`. An append does not do this by itself."""
@@ -841,7 +841,7 @@ class PartitionLog:
             disk is full or no client waits, the log has not failed.
         :raises DescriptorsExhaustedError: not everything could be synced; try again.
         """
-        target = self.offsets.end
+        target = self.segments.end_offset
         while self.unsynced.lacks(target) and not self.closed:
             await self._syncer.sync_once(self.unsynced, target, is_awaited=is_awaited or self.unsynced.is_awaited)
 
@@ -876,7 +876,7 @@ class PartitionLog:
             if self.failure is None:
                 self.derived.write_last()
                 self.inactive_segments.sync_names()
-                self.unsynced.flush_now(self.offsets.end)
+                self.unsynced.flush_now(self.segments.end_offset)
                 for segment in self.segments:
                     self.summaries.write(segment)
         except OSError as error:

@@ -26,7 +26,6 @@ from .producers.aborted_transactions import AbortedTransactions
 from .segments.segment import Segment
 from .segments.segment_list import SegmentList
 from .storage.disk_calls import Step
-from .storage.log_offsets import LogOffsets
 from .storage.log_state import LogState
 from .storage.log_storage import LogStorage
 
@@ -60,7 +59,6 @@ class Unsynced:
         self,
         storage: LogStorage,
         start: LogStart,
-        offsets: LogOffsets,
         segments: SegmentList,
         aborted: AbortedTransactions,
         state: LogState,
@@ -70,7 +68,6 @@ class Unsynced:
         self.storage: Final = storage
         self._file_system = storage.file_system
         self._start = start
-        self._offsets = offsets
         self._segments = segments
         self._aborted = aborted
         self._state = state
@@ -78,7 +75,7 @@ class Unsynced:
         self.recovery_point = recovery_point
         self._flush_messages: int | None = None
         self._syncs_markers = False
-        self._marker_end: int = offsets.end  # the last process may have left a marker unsynced
+        self._marker_end: int = segments.end_offset  # the last process may have left a marker unsynced
         self.flush_at = _NEVER  # the log end at which records must be synced before they are acknowledged or served
         self._is_all_wanted = False
         self._epochs_written = 0  # counts writes of the epoch checkpoint
@@ -92,6 +89,11 @@ class Unsynced:
         # The first segment for which `sync_first_name` has ended, and the error that it has met, if any.
         self._named: Segment | None = None
         self._name_error: OSError | None = None
+
+    @property
+    def synced_below(self) -> Offset:
+        """The recovery point, but not past the log end."""
+        return min(self.recovery_point, self._segments.end_offset)
 
     # -- what is due
 
@@ -111,7 +113,7 @@ class Unsynced:
         count as part of its producer's next one.
         """
         offset = _NEVER if self._flush_messages is None else self.recovery_point + self._flush_messages
-        marker_end = min(self._marker_end, self._offsets.end)  # a truncation may have left an earlier marker
+        marker_end = min(self._marker_end, self._segments.end_offset)  # a truncation may have left an earlier marker
         self.flush_at = min(offset, marker_end) if marker_end > self.recovery_point and self._syncs_markers else offset
 
     def marker_appended(self, offset: int) -> None:
@@ -132,24 +134,24 @@ class Unsynced:
     @property
     def is_due(self) -> bool:
         """True if flush.messages, a rolled segment, a new start or `want_all` calls for a sync."""
-        if self._offsets.end >= self.flush_at or self._is_all_wanted:
+        if self._segments.end_offset >= self.flush_at or self._is_all_wanted:
             return True
         return self._segments.active.base_offset > self.recovery_point or self.owes_start
 
     @property
     def is_awaited(self) -> bool:
         """True if clients wait for the syncs that are due."""
-        return self._flush_messages is not None or self._offsets.end >= self.flush_at
+        return self._flush_messages is not None or self._segments.end_offset >= self.flush_at
 
     def take_due_target(self) -> Offset:
         """Returns how far the sync that is due must reach. After a roll, that may leave out the new segment."""
         is_all_wanted, self._is_all_wanted = self._is_all_wanted, False
-        end = self._offsets.end
+        end = self._segments.end_offset
         return end if is_all_wanted or end >= self.flush_at else Offset(self._segments.active.base_offset)
 
     def lacks(self, target: Offset) -> bool:
         """Returns True unless everything below `target` is on disk."""
-        return self._truncation is not None or self.recovery_point < min(target, self._offsets.end)
+        return self._truncation is not None or self.recovery_point < min(target, self._segments.end_offset)
 
     # -- changes of other files
 
@@ -272,7 +274,7 @@ class Unsynced:
             return None
         if storage.failure is not None:  # another sync would succeed: the kernel reports an error once
             raise storage.failed()
-        plan = SyncPlan(min(target, self._offsets.end), is_awaited)
+        plan = SyncPlan(min(target, self._segments.end_offset), is_awaited)
         try:
             self._fill(plan)
         except Exception as error:  # noqa: BLE001 - `failed` sorts it out

@@ -15,7 +15,8 @@ from ...proto.errors import ErrorCode, KafkaError
 from ...proto.identifiers import KAFKA_LISTENER, BrokerId, LeaderEpoch, Offset, TopicId
 from ...proto.records.batch import Buffer, batches
 from ..log.reading.deferred_reads import DeferredReads
-from .batches.record_validation import DivisibleBatchError, InvalidRecordsError, InvalidTimestampsError
+from .batches.prepared_batch import DivisibleBatchError
+from .batches.record_validation import InvalidRecordsError, InvalidTimestampsError
 
 if TYPE_CHECKING:
     from ..log.producers.open_transactions import AbortedTransaction

@@ -5,8 +5,8 @@ from typing import Final
 from ....proto.identifiers import Offset, TopicIdPartition
 from ..formats.epoch_cache import EpochCache, EpochEntry
 from ..log_start import LogStart
+from ..segments.segment_list import SegmentList
 from ..storage.compaction_progress import CompactionProgress
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..unsynced import Unsynced
 from .checked_checkpoint import LogFacts
@@ -18,7 +18,7 @@ class CheckpointedLog:
     def __init__(
         self,
         start: LogStart,
-        offsets: LogOffsets,
+        segments: SegmentList,
         unsynced: Unsynced,
         state: LogState,
         epochs: EpochCache,
@@ -27,7 +27,7 @@ class CheckpointedLog:
         self.storage: Final = unsynced.storage
         self.name: Final = unsynced.storage.topic_partition
         self.start: Final = start
-        self.offsets: Final = offsets
+        self.segments: Final = segments
         self.compaction: Final = compaction
         self._unsynced = unsynced
         self._state = state
@@ -44,7 +44,7 @@ class CheckpointedLog:
     @property
     def recovery_point(self) -> Offset:
         """The offset below which everything is known to be on disk. Recovery after an unclean stop begins here."""
-        return min(self._unsynced.recovery_point, self.offsets.end)
+        return self._unsynced.synced_below
 
     def facts(self) -> LogFacts:
         """Returns what Kafka's files do not say.

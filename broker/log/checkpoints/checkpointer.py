@@ -141,7 +141,7 @@ class Checkpointer:
             high_watermark = max(min(high_watermark, truncation.offset), log.start.offset)
             recovery_point = min(recovery_point, high_watermark)
             cleaned_to = min(cleaned_to, truncation.offset)
-        if high_watermark < log.offsets.end:
+        if high_watermark < log.segments.end_offset:
             self._uncommitted[log] = None
         else:
             self._uncommitted.pop(log, None)

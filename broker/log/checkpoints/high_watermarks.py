@@ -25,7 +25,7 @@ class HighWatermarks:
         known = None if self._of_replica is None else self._of_replica(log.key)
         if known is None:
             known = self.noted.get(log.name, log.start.offset)
-        return max(log.start.offset, min(known, log.offsets.end))
+        return max(log.start.offset, min(known, log.segments.end_offset))
 
     def note(self, logs: Iterable[CheckpointedLog]) -> None:
         """Notes the current high watermarks for the next checkpoint."""

@@ -47,7 +47,7 @@ def _remove_in_place(log: PartitionLog) -> None:
 def relocate(log: PartitionLog, directory: str) -> None:
     """Switches a log to a synced copy of its folder. No sync, compaction or repair may be running."""
     log.storage.relocate(directory)
-    log.offsets.count_truncation()  # a thread that reads may have missed a file
+    log.segments.count_truncation()  # a thread that reads may have missed a file
     log.reader.forget_positions()
     log.inactive_segments.take_deleted_files()  # they are deleted with the old folder
     for segment in log.segments:

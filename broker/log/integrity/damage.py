@@ -30,7 +30,6 @@ from ..segments.segment_scan import DamagedRange as DamagedRange  # re-exported:
 from ..segments.segment_scan import IntactBatch, SegmentScan
 from ..segments.segment_search import anchor
 from ..storage.log_events import DamageFound
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from .segment_facts import compare, confirmed_bytes, has_other_first_batch, set_file_aside
@@ -67,14 +66,12 @@ class LogDamage:
         epochs: EpochCache,
         state: LogState,
         start: LogStart,
-        offsets: LogOffsets,
     ) -> None:
         self._storage = storage
         self._segments = segments
         self._epochs = epochs
         self._state = state
         self._start = start
-        self._offsets = offsets
         self.any = False  # checked at each read: if it is false, there is nothing
         self.producers_unknown_from: int | None = None
         self.aborts_unknown: tuple[int, int] | None = None
@@ -252,7 +249,7 @@ class LogDamage:
 
     def end_of(self, segment: Segment) -> int:
         """Returns the offset where this segment should end."""
-        return self._offsets.end if segment is self._segments.active else self._segments.end_of(segment)
+        return self._segments.end_offset if segment is self._segments.active else self._segments.end_of(segment)
 
     def record(self, segment: Segment, ranges: Iterable[DamagedRange]) -> None:
         """Sets the ranges of a segment."""
@@ -382,7 +379,7 @@ class LogDamage:
         )
         for number in numbers[4:]:
             offset = max(number, ~number)
-            if self._start.offset <= offset < self._offsets.end:
+            if self._start.offset <= offset < self._segments.end_offset:
                 if number < 0:
                     self._segments.containing(offset).indexed_with_damage()
                 self.examine(offset)

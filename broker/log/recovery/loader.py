@@ -153,7 +153,7 @@ class LogLoader:
         end = Offset(self._end_offset)
         if (was_at := max(offsets[SNAPSHOT_SUFFIX][-1:] + offsets[SUMMARY_SUFFIX][-1:], default=0)) > end:
             self._shorten(f"there are files for offset {was_at}", may_be_unsynced=True)
-        rows = SegmentList(segments)
+        rows = SegmentList(segments, end)
         self._aborted.segments_recovered(partial(self._snapshots.aborts_in, self._replay, rows))
         is_synced = last_run.clean and (rows.active.base_offset not in self._scanned or end == last_run.recovery_point)
         unread = (segment for segment in segments if not self._was_read_from_start(segment))
@@ -176,7 +176,6 @@ class LogLoader:
             self._snapshots,
             self._aborted,
             self._start,
-            end,
             end if ranges else recovery_point,  # or a later start might take the damage for that of a power failure
             self._state,
             self._shortening if self._may_lack_acked_records else None,
@@ -192,7 +191,7 @@ class LogLoader:
         and synced, so that a second load finds what the disk has.
         """
         synced_to = self._last_run.recovery_point
-        if parts.log_end_offset <= synced_to:
+        if parts.segments.end_offset <= synced_to:
             return True
         tail = parts.segments.from_offset(synced_to)
         is_written = True

@@ -46,10 +46,10 @@ def create_log(
     segment = Segment(file_system, pool, place.directory, 0, config, now_ms)
     segment.create()
     end = Offset(0)
-    rows = SegmentList([segment])
+    rows = SegmentList([segment], end)
     snapshots = ProducerSnapshots(file_system, place.directory, [], storage.note_rebuilt)
     aborted = AbortedTransactions(file_system, place.directory, lambda _: (), storage.note_rebuilt)
-    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, LogStart(state), end, end, state)
+    parts = LogParts(rows, EpochCache(), ProducerStates(), snapshots, aborted, LogStart(state), end, state)
     return PartitionLog(storage, config, parts)
 
 

@@ -8,12 +8,22 @@ from .segment import Segment
 
 
 class SegmentList:
-    """Segments with a look-up by offset."""
+    """Segments with a look-up by offset, and the offset at which the last one ends."""
 
-    def __init__(self, segments: Sequence[Segment]) -> None:
+    def __init__(self, segments: Sequence[Segment], end_offset: Offset) -> None:
         self._segments = list(segments)
         self._bases = [segment.base_offset for segment in segments]
         self.active = segments[-1]
+        self.end_offset = end_offset
+        self.truncations = 0  # a counter by which other threads notice that batches were replaced while they worked
+
+    def move_end(self, offset: Offset) -> None:
+        """Notes the log end after an append or a truncation."""
+        self.end_offset = offset
+
+    def count_truncation(self) -> None:
+        """Notes that batches were removed from the end, or replaced."""
+        self.truncations += 1
 
     def __len__(self) -> int:
         return len(self._segments)

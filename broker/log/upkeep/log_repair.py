@@ -193,7 +193,7 @@ class LogRepair:
 
     def _invalidate_reads(self) -> None:
         """Notes that batches or files are being replaced, so that positions and reads in other threads are void."""
-        self._log.offsets.count_truncation()
+        self._log.segments.count_truncation()
         self._reader.forget_positions()
 
     def _is_ready(self) -> bool:

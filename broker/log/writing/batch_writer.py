@@ -17,7 +17,6 @@ from ..reading.log_reader import LogReader
 from ..segments.segment import RELATIVE_OFFSET_MAX
 from ..segments.segment_list import SegmentList
 from ..storage.compaction_progress import CompactionProgress
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from ..storage.rolling import Rolling
@@ -45,7 +44,6 @@ class BatchWriter:
         self,
         *,
         storage: LogStorage,
-        offsets: LogOffsets,
         segments: SegmentList,
         roller: SegmentRoller,
         reader: LogReader,
@@ -56,7 +54,6 @@ class BatchWriter:
         unsynced: Unsynced,
     ) -> None:
         self._storage = storage
-        self._offsets = offsets
         self._segments = segments
         self._roller = roller
         self._reader = reader
@@ -81,7 +78,7 @@ class BatchWriter:
         has_producer = header.producer_id >= 0
         is_marker = has_producer and header.attributes & CONTROL_FLAG != 0
         max_timestamp = now_ms if log_append_time else header.max_timestamp
-        base_offset = self._offsets.end
+        base_offset = self._segments.end_offset
         last_offset = base_offset + header.last_offset_delta
         if self._storage.failure is not None:
             raise self._storage.failed()
@@ -146,13 +143,17 @@ class BatchWriter:
                     begin = end
                     run = []
                     if new_epoch:
-                        self._derived.epochs.assign(LeaderEpoch(header.partition_leader_epoch), self._offsets.end)
+                        self._derived.epochs.assign(
+                            LeaderEpoch(header.partition_leader_epoch), self._segments.end_offset
+                        )
                     must_roll = segment.must_roll(size, header.max_timestamp, header.last_offset, now_ms, config)
                     if must_roll and self._roller.may_roll(rolling, header.last_offset, is_marker=False):
                         # A segment normally begins where the previous one ends. After a very large gap it begins at the
                         # batch instead, because its relative offsets would overflow.
-                        far = header.last_offset - self._offsets.end > RELATIVE_OFFSET_MAX
-                        self._roller.begin_segment(header.base_offset if far else self._offsets.end, config, now_ms)
+                        far = header.last_offset - self._segments.end_offset > RELATIVE_OFFSET_MAX
+                        self._roller.begin_segment(
+                            header.base_offset if far else self._segments.end_offset, config, now_ms
+                        )
                     was_roll_due = was_roll_due or must_roll
                 run.append(header)
                 end += size
@@ -186,7 +187,7 @@ class BatchWriter:
 
     def _advance_to(self, log_end_offset: int, size: int, batches: int = 1) -> None:
         """Updates the end of the log after an append of `size` bytes."""
-        self._offsets.move_end(Offset(log_end_offset))
+        self._segments.move_end(Offset(log_end_offset))
         self._storage.note_change()
         self._derived.end_advanced(size, batches)
 
@@ -200,7 +201,7 @@ class BatchWriter:
             self._storage.fail(f"an index was damaged after it had been checked: {error}")  # recovery rebuilds it
         try:
             if segment.is_open:  # if it is closed, nothing was written, and there may be no file descriptor to open it
-                self._unsynced.truncated_to(self._offsets.end)
+                self._unsynced.truncated_to(self._segments.end_offset)
                 segment.discard_partial_write()
         except OSError as second:
             self._storage.fail(f"a failed append could not be truncated: {second}")

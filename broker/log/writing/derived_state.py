@@ -23,7 +23,6 @@ from ..log_parts import LogParts
 from ..producers.open_transactions import AbortMarker
 from ..producers.producer_replay import OnAbort, ProducerReplay, ignore_abort
 from ..producers.producer_state import ProducerStates
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_storage import LogStorage
 from ..unsynced import Unsynced
 from .leader_epochs import LeaderEpochs
@@ -38,7 +37,6 @@ class DerivedState:
         self,
         parts: LogParts,
         storage: LogStorage,
-        offsets: LogOffsets,
         damage: LogDamage,
         summaries: Summaries,
         unsynced: Unsynced,
@@ -52,7 +50,6 @@ class DerivedState:
         self._segments = parts.segments
         self._state = parts.state
         self._storage = storage
-        self._offsets = offsets
         self._damage = damage
         self._summaries = summaries
         self._unsynced = unsynced
@@ -75,7 +72,7 @@ class DerivedState:
 
     def end_advanced(self, size_bytes: int, batches: int) -> None:
         """Follows the log end after one write, and stores a snapshot if a start would have too much to replay."""
-        self.producers.advance_to(self._offsets.end)
+        self.producers.advance_to(self._segments.end_offset)
         if self.snapshots.count_appended(size_bytes, batches):
             self.snapshots.write_within(self.producers, self._segments.active.base_offset)
             self._summaries.write_active(self.producers)
@@ -133,32 +130,32 @@ class DerivedState:
         """Returns the replay for the log as it is now."""
         has_gaps = self._state.has_gaps
         may_end_in_gap = has_gaps and not self._segments.active.damage
-        return ProducerReplay(self._start.offset, has_gaps, self._offsets.end if may_end_in_gap else None)
+        return ProducerReplay(self._start.offset, has_gaps, self._segments.end_offset if may_end_in_gap else None)
 
     def rebuild_span(self) -> tuple[int, int]:
         """Returns the offsets that `rebuild` reads. They must be intact."""
         damage = self._damage
-        first, end = damage.aborts_unknown or (self._offsets.end, 0)
+        first, end = damage.aborts_unknown or (self._segments.end_offset, 0)
         if damage.producers_unknown_from is not None:
             first = min(first, damage.producers_unknown_from)
-            end = self._offsets.end
+            end = self._segments.end_offset
         return self.snapshots.latest_up_to(self._segments.containing(first).base_offset), end
 
     async def rebuild(self) -> None:
         """Rebuilds what damage has made unknown, once no damaged range is left. It gives up if the log changes."""
         damage = self._damage
         storage = self._storage
-        truncations = self._offsets.truncations
+        truncations = self._segments.truncations
         wanted = (damage.producers_unknown_from, damage.aborts_unknown)
 
         def is_outdated() -> bool:
             is_other = wanted != (damage.producers_unknown_from, damage.aborts_unknown)
-            return is_other or self._offsets.truncations != truncations or storage.closed or bool(damage.ranges)
+            return is_other or self._segments.truncations != truncations or storage.closed or bool(damage.ranges)
 
-        first, end = damage.aborts_unknown or (self._offsets.end, 0)
+        first, end = damage.aborts_unknown or (self._segments.end_offset, 0)
         if damage.producers_unknown_from is not None and not is_outdated():
             trusted = Offset(damage.producers_unknown_from)
-            first, end = min(first, trusted), self._offsets.end + 1
+            first, end = min(first, trusted), self._segments.end_offset + 1
             # If the damaged segment was deleted, even the snapshot where the log begins lacks its batches.
             self.snapshots.remove_between(trusted + 1, self._segments.base_offset + 1)
             self._replay_producers(trusted, ignore_abort)  # the indexes are rebuilt segment by segment
@@ -182,7 +179,7 @@ class DerivedState:
 
         :raises CorruptFileError: the snapshot is damaged.
         """
-        producers = ProducerStates.decode(snapshot, self._offsets.end)
+        producers = ProducerStates.decode(snapshot, self._segments.end_offset)
         self.snapshots.write(producers, sync=False)
         if len(producers):
             self.snapshots.sync(producers.end_offset)
@@ -190,7 +187,7 @@ class DerivedState:
 
     def _replay_producers(self, trusted: Offset, on_abort: OnAbort) -> None:
         self.producers = self.snapshots.state_at(
-            self.replay(), self._segments, self._offsets.end, trusted, on_abort, self._damage.missed_by_replay
+            self.replay(), self._segments, self._segments.end_offset, trusted, on_abort, self._damage.missed_by_replay
         )
 
     def _find_abort_markers(self, base_offset: int) -> list[AbortMarker]:
@@ -208,4 +205,4 @@ class DerivedState:
 
     def write_last(self) -> None:
         """Stores a snapshot at the log end for a clean stop, if there is space."""
-        self.snapshots.write_last(self.producers, self._offsets.end)
+        self.snapshots.write_last(self.producers, self._segments.end_offset)

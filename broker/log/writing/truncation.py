@@ -16,7 +16,6 @@ from ..reading.log_reader import LogReader
 from ..segments.segment_list import SegmentList
 from ..segments.segment_search import end_before
 from ..storage.compaction_progress import CompactionProgress
-from ..storage.log_offsets import LogOffsets
 from ..storage.log_state import LogState
 from ..storage.log_storage import LogStorage
 from ..unsynced import Unsynced
@@ -35,7 +34,6 @@ class Truncation:
         *,
         storage: LogStorage,
         start: LogStart,
-        offsets: LogOffsets,
         segments: SegmentList,
         inactive_segments: InactiveSegments,
         roller: SegmentRoller,
@@ -51,7 +49,6 @@ class Truncation:
     ) -> None:
         self._storage = storage
         self._start = start
-        self._offsets = offsets
         self._segments = segments
         self._inactive_segments = inactive_segments
         self._roller = roller
@@ -72,8 +69,8 @@ class Truncation:
         try:
             self._lost_files.restore_folder()
             self._inactive_segments.settle()
-            if offset >= self._offsets.end:
-                self._derived.epochs.truncate_from_end(self._offsets.end)
+            if offset >= self._segments.end_offset:
+                self._derived.epochs.truncate_from_end(self._segments.end_offset)
             elif offset < self._segments.base_offset:
                 self._restart_at(offset, config)
             else:
@@ -109,8 +106,8 @@ class Truncation:
             self._summaries.next_generation(self._segments.from_offset(segment.base_offset))
         self._segments.discard_after(segment, self._inactive_segments.deleted_files)
         segment.truncate_at(position, base_offset)
-        self._offsets.count_truncation()
-        self._offsets.move_end(end_offset)
+        self._segments.count_truncation()
+        self._segments.move_end(end_offset)
         self._start.move_to(min(self._start.offset, end_offset))
         self._derived.truncated(end_offset)
         self._unsynced.find_flush_offset()
@@ -154,9 +151,9 @@ class Truncation:
         if offset > self._segments.base_offset:
             self._start.store_next(offset)
         self._unsynced.truncated_to(offset)
-        self._offsets.count_truncation()
+        self._segments.count_truncation()
         self._start.move_to(offset)
-        self._offsets.move_end(offset)
+        self._segments.move_end(offset)
         try:
             self._checkpoint.lower()  # first, as in `_truncate_files`
         except OSError as error:

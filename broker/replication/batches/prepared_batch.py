@@ -1,12 +1,16 @@
-"""A produced batch before and after its preparation (`batch_preparation.py`), and when that takes long."""
+"""What a topic's settings demand of a produced batch, and the batch before and after `batch_preparation.py`."""
 
 from dataclasses import dataclass
 from typing import Final
 
 from ....cluster.topic_config import TopicConfig
+from ....proto.errors import InvalidTimestampError, MessageSizeTooLargeError
+from ....proto.identifiers import USUAL_BATCH_BYTES_MAX
 from ....proto.records.batch import (
     DELETE_HORIZON_FLAG,
+    HEADER_SIZE,
     LOG_APPEND_TIME_FLAG,
+    MAGIC_V2,
     Buffer,
     RecordBatchHeader,
     parse_header,
@@ -23,6 +27,10 @@ IN_LINE_BYTES_MAX: Final = 64 * 1024
 IN_LINE_DECOMPRESSED_BYTES_MAX: Final = 1024 * 1024
 """Decompression takes less time. This is enough for the largest batches that producers make by default."""
 TIMESTAMP_MAX: Final = 2**63 - 1
+
+
+class DivisibleBatchError(MessageSizeTooLargeError):
+    """A batch of several records is too large. The producer could send it in parts."""
 
 
 @dataclass(slots=True)
@@ -58,6 +66,39 @@ def _relevant(config: TopicConfig) -> tuple[object, ...]:
         config.message_timestamp_before_max_ms,
         config.message_timestamp_after_max_ms,
     )
+
+
+def check_times(header: RecordBatchHeader, config: TopicConfig, wall_ms: int) -> None:
+    """Checks the timestamps in a batch's header. This is used when the records themselves are not parsed."""
+    if config.log_append_time:
+        return
+    oldest_ms = wall_ms - config.message_timestamp_before_max_ms
+    newest_ms = wall_ms + config.message_timestamp_after_max_ms
+    if header.max_timestamp > newest_ms or (0 <= header.base_timestamp < oldest_ms):
+        raise InvalidTimestampError(
+            f"the batch has timestamps from {header.base_timestamp} to {header.max_timestamp}; the topic accepts "
+            f"{oldest_ms} to {newest_ms}"
+        )
+
+
+def is_start_of_oversized_batch(records: Buffer, config: TopicConfig) -> bool:
+    """Returns True if `records` are only the beginning of a batch that is too large for the topic.
+
+    The gRPC listener discards the rest of such a batch.
+    """
+    if len(records) < HEADER_SIZE:
+        return False
+    header = parse_header(records)
+    size_bytes_max = max(len(records), config.max_message_bytes, USUAL_BATCH_BYTES_MAX)
+    return header.magic == MAGIC_V2 and header.size_bytes > size_bytes_max
+
+
+def check_size(header: RecordBatchHeader, config: TopicConfig) -> None:
+    """Refuses a batch that is larger than max.message.bytes."""
+    if header.size_bytes > config.max_message_bytes:
+        error = DivisibleBatchError if header.record_count > 1 else MessageSizeTooLargeError
+        limit = config.max_message_bytes
+        raise error(f"the record batch has {header.size_bytes} bytes, but max.message.bytes is {limit}")
 
 
 def needs_preparation(header: RecordBatchHeader, config: TopicConfig, *, has_keys: bool = False) -> bool:

@@ -9,7 +9,7 @@ from typing import Final
 
 from ....cluster.topic_config import TopicConfig
 from ....proto.delays import DELAY_MS_MAX, DELIVER_AFTER, find_deliver_after
-from ....proto.errors import InvalidRecordError, InvalidTimestampError, MessageSizeTooLargeError
+from ....proto.errors import InvalidRecordError, InvalidTimestampError
 from ....proto.records.batch import DELETE_HORIZON_FLAG, LOG_APPEND_TIME_FLAG, RecordBatchHeader
 from ....proto.records.scan import read_varint, scan_records, timestamp_delta_at
 from .prepared_batch import IN_LINE_BYTES_MAX, TIMESTAMP_MAX
@@ -34,10 +34,6 @@ class InvalidRecordsError(InvalidRecordError):
     def __init__(self, message: str, record_errors: RecordErrors) -> None:
         super().__init__(message)
         self.record_errors = record_errors
-
-
-class DivisibleBatchError(MessageSizeTooLargeError):
-    """A batch of several records is too large. The producer could send it in parts."""
 
 
 class InvalidTimestampsError(InvalidTimestampError):

@@ -23,17 +23,12 @@ class Confirmations:
     def __init__(self) -> None:
         self._round = 0
         self._confirmed_rounds: dict[BrokerId, int] = {}
-        self._waiting: dict[Done, int] = {}  # in the order of the rounds
+        self.waiting: dict[Done, int] = {}  # those who have not been told yet, in the order of the rounds
 
     @property
     def begun(self) -> bool:
         """There has been a round at all."""
         return self._round > 0
-
-    @property
-    def waiting(self) -> bool:
-        """Somebody has not been told yet."""
-        return bool(self._waiting)
 
     def wanted_from(self, broker_id: BrokerId) -> int:
         """Returns the round that this follower must send back; 0 if it has sent the last.
@@ -45,11 +40,11 @@ class Confirmations:
     def begin(self, done: Done) -> None:
         """Begins a round; `done` is told when it ends."""
         self._round += 1
-        self._waiting[done] = self._round
+        self.waiting[done] = self._round
 
     def forget(self, done: Done) -> None:
         """Forgets the request that began a round, because it has stopped waiting."""
-        self._waiting.pop(done, None)
+        self.waiting.pop(done, None)
 
     def follower_confirmed(self, broker_id: BrokerId, confirmed_round: int) -> None:
         """Notes that a follower sent a round back."""
@@ -62,16 +57,16 @@ class Confirmations:
             (self._confirmed_rounds.get(broker_id, 0) for broker_id in possible_successors), default=self._round
         )
         ended = []
-        for done, number in self._waiting.items():
+        for done, number in self.waiting.items():
             if number > reached:
                 break
             ended.append(done)
         for done in ended:
-            del self._waiting[done]
+            del self.waiting[done]
             done(True)
 
     def end(self) -> None:
         """Fails all waiting requests, because the leadership is over."""
-        waiting, self._waiting = self._waiting, {}
+        waiting, self.waiting = self.waiting, {}
         for done in waiting:
             done(False)

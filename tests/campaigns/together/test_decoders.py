@@ -43,7 +43,7 @@ MODULES_BY_REASON = {
     "It checks or builds a batch before that is in a log.": """
         broker/access/partitions.py broker/peers/appends.py broker/replication/batches/batch_preparation.py
         broker/replication/batches/prepared_batch.py broker/replication/batches/record_validation.py
-        broker/replication/batches/topic_compression.py broker/replication/batches/topic_limits.py
+        broker/replication/batches/topic_compression.py
         broker/replication/client_workarounds.py broker/replication/leader_replica.py
         broker/replication/transactions/verification.py broker/rpc/large_batches.py
         client/produce/accumulator.py client/produce/producer_batch.py

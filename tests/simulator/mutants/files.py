@@ -163,6 +163,6 @@ MUTANTS: Final = (
         "The checkpointer does not return to a log whose high watermark was below its end.",
         "Rule 40: a start cannot tell that committed records are missing.",
         (18, 40),
-        (rewrite(Checkpointer, "_note", ("if high_watermark < log.offsets.end:", "if False:")),),
+        (rewrite(Checkpointer, "_note", ("if high_watermark < log.segments.end_offset:", "if False:")),),
     ),
 )

@@ -116,7 +116,7 @@ MUTANTS: Final = (
             rewrite(
                 HighWatermarks,
                 "of",
-                ("self.noted.get(log.name, log.start.offset)", "log.offsets.end"),
+                ("self.noted.get(log.name, log.start.offset)", "log.segments.end_offset"),
             ),
         ),
     ),
@@ -181,7 +181,7 @@ MUTANTS: Final = (
         "A clean stop writes its marker without flushing the logs.",
         "Rule 19: after a power failure, the marker confirms data that does not exist.",
         (19, 3, 18),
-        (rewrite(PartitionLog, "close", ("self.unsynced.flush_now(self.offsets.end)", "pass")),),
+        (rewrite(PartitionLog, "close", ("self.unsynced.flush_now(self.segments.end_offset)", "pass")),),
         prefer=("power", "operator"),
         syncs=False,
     ),

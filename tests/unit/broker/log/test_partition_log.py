@@ -282,7 +282,7 @@ def test_a_segment_rolls_before_its_offsets_overflow(log: PartitionLog) -> None:
     log.truncate_fully_and_start_at(Offset(0))
     far = record_batch(base_offset=1)
     append(log, b"v")
-    log.offsets.move_end(Offset(2**31))
+    log.segments.move_end(Offset(2**31))
     far = record_batch(base_offset=2**31)
     log.append_as_follower(bytes(far))
     assert log.segment_count == 2
