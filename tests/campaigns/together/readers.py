@@ -40,7 +40,7 @@ def reader(*, is_always_asked=False, is_slow=False):
     """Registers a function of the world and a topic.
 
     :param is_always_asked: whether even a check that only samples the readers asks it, because it has a state
-    :param is_slow: whether it takes too long for the default jobs
+    :param is_slow: whether only the search asks it
     """
 
     def register(function):

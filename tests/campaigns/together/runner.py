@@ -46,10 +46,10 @@ class Result:
         self.seconds[name] += time.monotonic() - began
 
 
-def run(steps, *, without=()):
-    """Runs the steps. Unless the last one is a check, all readers are asked after it, except those in `without`."""
+def run(steps, *, with_slow_readers=True):
+    """Runs the steps. Unless the last one is a check, all readers are asked after it."""
     steps = steps if steps and steps[-1][0] == "check" else [*steps, ("check",)]
-    readers = [name for name in READERS if name not in without]
+    readers = [name for name, reader in READERS.items() if with_slow_readers or not reader.is_slow]
     result = Result()
     with tempfile.TemporaryDirectory() as folder:
         world = World(Path(folder))

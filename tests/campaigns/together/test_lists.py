@@ -2,7 +2,6 @@
 
 import pytest
 
-from campaigns.together.readers import READERS
 from campaigns.together.runner import run
 from campaigns.together.step_lists import RICH_STATE, parse, written, written_names
 
@@ -28,8 +27,8 @@ advance hours
 """
 
 
-def expect_agreement(steps, without):
-    result = run(steps, without=without)
+def expect_agreement(steps):
+    result = run(steps, with_slow_readers=False)
     if result.failure is not None:
         pytest.fail(str(result.failure), pytrace=False)
     skipped = [words for position, words in enumerate(steps) if words[0] != "check" and position not in result.applied]
@@ -39,11 +38,11 @@ def expect_agreement(steps, without):
 @pytest.mark.job("main-paths")
 @pytest.mark.parametrize("name", written_names())
 def test_all_readers_agree_with_the_model(name):
-    expect_agreement(written(name), without=[name for name, reader in READERS.items() if reader.is_slow])
+    expect_agreement(written(name))
 
 
 @pytest.mark.job("recovery")
 @pytest.mark.parametrize("recovery", RECOVERIES)
 def test_nothing_hidden_or_deleted_appears_after_a_recovery(recovery):
-    before = [*written(RICH_STATE), ("check", "running_view", "running_consumer", "sink", "upsert_sink")]
-    expect_agreement([*before, *parse(RECOVERIES[recovery]), *parse(AFTERWARDS)], without=("kafka_go", "franz_go"))
+    before = [*written(RICH_STATE), ("check", "running_view", "running_consumer")]
+    expect_agreement([*before, *parse(RECOVERIES[recovery]), *parse(AFTERWARDS)])
