@@ -88,6 +88,7 @@ def test_followers_that_lose_large_messages_themselves_depose_nobody(links: Link
     run(script)
 
 
+@pytest.mark.job("cluster")
 @pytest.mark.parametrize("bytes_per_s", [500, 5_000])
 def test_a_leader_on_a_narrow_link_stays_even_if_its_streams_break(bytes_per_s: int) -> None:
     async def script(world: ClusterWorld, producer: AsyncProducer) -> None:

@@ -408,7 +408,7 @@ def test_a_flush_that_was_broken_off_is_over(cluster: FakeCluster) -> None:
     assert chance > 10
 
 
-@pytest.mark.job("slow")
+@pytest.mark.job("sdk")
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 def test_a_wait_that_was_broken_off_holds_nobody_up(cluster: FakeCluster) -> None:
     chance = 0
@@ -463,7 +463,7 @@ def copy(cluster: FakeCluster) -> Iterator[Copy]:
 
 
 @pytest.mark.rules("T36")
-@pytest.mark.job("slow")
+@pytest.mark.job("sdk")
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # interrupted before it could begin
 @pytest.mark.filterwarnings("ignore:Exception ignored in. <generator")  # interrupted while Python closes it
 def test_a_program_that_reads_and_writes_in_transactions_can_go_on_after_ctrl_c(

@@ -34,6 +34,7 @@ def check_journals(path: Path) -> None:
             state = applied.state
 
 
+@pytest.mark.job("cluster")
 @pytest.mark.parametrize("path", [SIMULATIONS, REQUESTS], ids=lambda path: path.stem)
 def test_old_commands_are_decided_as_they_were(path: Path) -> None:
     check_journals(path)

@@ -148,7 +148,7 @@ def damages(
         yield f"bit {bit}", lambda disk, bit=bit: disk.flip_bit(path, bit)  # type: ignore[misc]
 
 
-@pytest.mark.job("recovery", keep=1)
+@pytest.mark.job("recovery")
 @pytest.mark.rules("40")
 @pytest.mark.parametrize("stop", STOPS)
 def test_no_damage_to_a_small_file_changes_what_is_served(stop: str) -> None:

@@ -632,9 +632,8 @@ def prepared(seed: int) -> tuple[FakeFileSystem, FakeClock, list[Record]]:
     return disk.disk, disk.clock, before
 
 
-@pytest.mark.job("recovery", keep=1)
+@pytest.mark.job("recovery")
 @pytest.mark.rules("18")
-@pytest.mark.job("slow")
 @pytest.mark.parametrize(
     ("power", "seed"), [(False, 0), (True, 0), (True, 1)], ids=["kill", "power failure", "another power failure"]
 )

@@ -259,7 +259,7 @@ def test_whoever_reads_a_compacted_log_sees_committed_records_alone_and_the_last
 
 
 @pytest.mark.rules("18")
-@pytest.mark.job("slow")
+@pytest.mark.job("recovery")
 @pytest.mark.parametrize("power", [False, True])
 def test_a_crash_at_any_step_of_a_cleaning_shows_no_aborted_record(power: bool) -> None:
     original = CleanedDisk(config=SMALL)
