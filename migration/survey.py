@@ -280,6 +280,9 @@ def pair_of(
         return pair._replace(problem=conflict)
 
     our_settings = defaults if target is None else target.settings
+    # Ending the copy's tiering would delete the records that only its bucket has, although the source may have them.
+    if TopicConfig.resolve(source.settings).compacted and TopicConfig.resolve(our_settings).tiered:
+        return pair._replace(problem=f"the source is now compacted, which a tiered copy cannot be. {start_over(name)}")
     changes = {COPY_OF: copy_of} if target is None else {}
     if target is not None:
         topic_ids = topic_ids_of_copy(str(target.info.topic_id), str(source.topic_id), source.settings)

@@ -210,6 +210,7 @@ class Topic:
     has_retention: bool = False
     is_tiered: bool = False
     has_delays: bool = False
+    was_tiered: bool = False
     was_compacted: bool = False
     records: list = field(default_factory=list)  # all that were ever committed, by partition and offset
     delayed: list = field(default_factory=list)  # not due yet
@@ -252,6 +253,10 @@ class Topic:
     def has_lost_history(self):
         """True if a reader that was away may have missed something for good: a trimmed record, or a tombstone."""
         return any(self.starts.values()) or self.may_lack_tombstones()
+
+    def may_outgrow_its_copy(self):
+        """True if a standby may need a new copy. It cannot compact a tiered one."""
+        return self.has_lost_history() or (self.was_tiered and self.is_compacted)
 
     # --- what users do -------------------------------------------------------------------------------------------
 
@@ -319,6 +324,7 @@ class Topic:
 
     def allow_deletions(self, now):
         """Notes what the brokers may remove from now on."""
+        self.was_tiered |= self.is_tiered
         self.was_compacted |= self.is_compacted
         for record in self.records:
             if self.is_compacted:

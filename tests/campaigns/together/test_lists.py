@@ -15,6 +15,7 @@ RECOVERIES = {
     "restore of topics": "restore_topic a\nrestore_topic b",
     "restore from the bucket": "restore_from_bucket",
     "migration": "promote planned",
+    "migration after tiering": "copy\nadvance weeks\nend_tiering a\nset_policy a compact\npromote planned",
     "failover": "copy\nwrite a E\nwrite b eA\npromote forced",
 }
 AFTERWARDS = """

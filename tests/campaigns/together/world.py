@@ -163,14 +163,14 @@ class World:
     # --- other clusters ------------------------------------------------------------------------------------------
 
     def copy_to_standby(self):
-        """Lets the copier catch up. If the primary has meanwhile deleted what it lacks, it may ask to begin again."""
+        """Lets the copier catch up. If it cannot continue a copy, it must name the option that makes a new one."""
         self.standby = self.standby or Site(1)
         command = ("migrate", "copy", "--from", self.site.kafka_servers, "--once")
         try:
             self.standby.klamm(*command)
         except RefusedError as error:
             names = [name for name, topic in self.topics.items() if f"--again {name}" in str(error)]
-            if not names or not all(self.topics[name].has_lost_history() for name in names):
+            if not names or not all(self.topics[name].may_outgrow_its_copy() for name in names):
                 raise
             self.standby.klamm(*command, "--yes", *(f"--again={name}" for name in names))
 
