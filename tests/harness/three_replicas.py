@@ -142,5 +142,5 @@ def leave(cluster: ReplicaWorld, free_bytes: int, brokers: Iterable[int] = ALL) 
         disk.capacity = DISK
         descriptor = disk.open("/others", create=True)
         disk.truncate(descriptor, 0)
-        disk.truncate(descriptor, DISK - disk.used - free_bytes)
+        disk.pwrite(descriptor, bytes(max(DISK - disk.used - free_bytes, 0)), 0)  # a hole would take no space
         disk.close(descriptor)
