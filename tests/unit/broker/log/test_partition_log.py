@@ -443,6 +443,7 @@ def test_indexes_that_nobody_reads_leave_the_memory_with_the_next_round(disk: Fa
     first = ref(log.segments.containing(0).offset_index)
     log.advance_log_start_to(log.log_end_offset)
     assert run_in_line(manager.delete_segments())
+    run_in_line(manager._housekeeping.release_indexes())
     gc.collect()
     assert first() is None
 
