@@ -402,7 +402,7 @@ def stall(world, topic):
 
 @step(2, is_slow=True, topic=_TOPICS)
 def fill_disk(world, topic):
-    """The node runs with a reserve that is larger than the free space, until it has compacted the topic."""
+    """The node runs with a reserve that is larger than the free space, until it has compacted, and for hours."""
     site = world.site
     require(site.node_count == 1 and topic.is_compacted and topic.segment_bytes == TINY_SEGMENT_BYTES)
     records = new_records(world, topic, "BBBBBB")  # more than a segment, because the active one is not compacted
@@ -419,6 +419,7 @@ def fill_disk(world, topic):
         return not records[0].is_present
 
     wait_until(is_compacted, "full disk", lambda: f"{topic.name} keeps {records[0].row}")
+    advance(world, "hours")  # the cleaner alone knows only the real age of a tombstone
     restart(world, "stop")
 
 
