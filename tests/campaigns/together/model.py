@@ -52,6 +52,7 @@ class Record:
     partition: int = -1
     offset: int = -1
     is_present: bool = True  # when the topic was last read
+    stored_at: int | None = None
     is_old: bool = False  # time has passed since it was written
     is_optional: bool = False  # it is on its way, and need not arrive
     compactions: int = 0  # how often time has passed while it was in a compacted topic
@@ -197,7 +198,10 @@ class Group:
         return committed_at is not None and now - committed_at < HOLD_HOURS and not self.has_read(record.row)
 
     def may_hold(self, record, now):
-        return self.active_at is not None and now - self.active_at < HOLD_HOURS and not self.has_read(record.row)
+        """A group that seems to have left may only be stopped, so it gets the time of a hold for each tombstone."""
+        if self.active_at is None or self.has_read(record.row):
+            return False
+        return now - max(self.active_at, record.stored_at) < HOLD_HOURS
 
 
 @dataclass(eq=False)
@@ -309,6 +313,7 @@ class Topic:
         """A copy knows nothing of the time that was skipped, so it may keep tombstones for longer."""
         for record in self.records:
             record.compactions = 0
+            record.stored_at = now
         if self.group.active_at is not None:
             self.group.active_at = now
         for queue in self._all_queues():
@@ -327,6 +332,8 @@ class Topic:
         self.was_tiered |= self.is_tiered
         self.was_compacted |= self.is_compacted
         for record in self.records:
+            if record.stored_at is None:
+                record.stored_at = now
             if self.is_compacted:
                 has_ended = record.value is None and record.is_old and not self._must_hold(record, now)
                 record.may_be_compacted |= has_ended or self._is_obsolete(record)
