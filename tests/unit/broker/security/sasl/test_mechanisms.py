@@ -152,11 +152,13 @@ async def test_plain_refuses_a_password_that_is_changed_while_it_is_checked() ->
     credentials = users("ann", mechanism=ScramMechanism.SCRAM_SHA_512)
     changed = scram_credential_record(ScramCredential.of_password("ann", ScramMechanism.SCRAM_SHA_512, "new", b"salt"))
 
-    taking = asyncio.create_task(PlainExchange(credentials, PasswordChecker()).take(f"\0ann\0{PASSWORD}".encode()))
-    await asyncio.sleep(0)
-    credentials._image = lambda: MetadataImage.empty().replay([changed], MetadataOffset(1))
+    class ChangingChecker(PasswordChecker):
+        async def is_right(self, credential: ScramCredential, password: str) -> bool:
+            credentials._image = lambda: MetadataImage.empty().replay([changed], MetadataOffset(1))
+            return await super().is_right(credential, password)
+
     with pytest.raises(LoginError, match="has just changed"):
-        await taking
+        await PlainExchange(credentials, ChangingChecker()).take(f"\0ann\0{PASSWORD}".encode())
 
 
 @pytest.mark.parametrize("mechanism", ScramMechanism)
