@@ -8,7 +8,7 @@ import typer
 
 from ..base.units import shown_value, size_text, timestamp_text
 from ..base.wording import count_of, id_list
-from ..client.admin.internal_topics import reason_not_to_delete
+from ..client.internal_topics import reason_not_to_delete
 from ..client.structs import (
     EARLIEST,
     LATEST,

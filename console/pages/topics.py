@@ -16,7 +16,7 @@ from ...base.background import run_together
 from ...base.wording import time_span
 from ...client import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from ...client.admin.compaction import reason_not_to_add_partitions
-from ...client.admin.internal_topics import reason_not_to_delete
+from ...client.internal_topics import reason_not_to_delete
 from ...client.structs import EARLIEST, LATEST, PartitionInfo, PartitionTiers, ProblemList, TopicInfo
 from ...operations.lag import GroupProgress, partition_lags, total_lag
 from ...operations.partitions import name_of

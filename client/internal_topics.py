@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable
 
-from ..structs import TopicInfo
+from .structs import TopicInfo
 
 
 def reason_not_to_delete(names: Collection[str], topics: Iterable[TopicInfo]) -> str | None:
